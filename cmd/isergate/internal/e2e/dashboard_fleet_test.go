@@ -59,10 +59,24 @@ func TestDashboardFleet(t *testing.T) {
 	})
 }
 
-// createFleet creates n volumes on 20 targets, and loads LUN 0 of five of these.
+// createFleet creates n volumes. Five have a target of their own and a load, and the others are
+// attached to 20 hosts.
 func createFleet(g *gatewayProcess, n int) {
 	kinds := []string{"postgres", "vm", "build-cache", "mail", "archive"}
-	target := func(i int) string { return fmt.Sprintf("iqn.2026-11.com.example:host%02d", i%20) }
+	target := func(i int) string {
+		if i >= len(kinds) {
+			return ""
+		}
+		return "iqn.2026-11.com.example:" + kinds[i]
+	}
+	send := func(method, path, body string) {
+		if status, reply := g.callAPI(method, path, body); status != http.StatusOK {
+			g.t.Fatal(reply)
+		}
+	}
+	for i := range 20 {
+		send("PUT", fmt.Sprintf("/v1/hosts/pve%02d", i), fmt.Sprintf(`{"initiator":"iqn.1993-08.org.debian:01:%012x"}`, i))
+	}
 	for i := range n {
 		kind, ack := kinds[i%len(kinds)], ""
 		if kind == "build-cache" && i < 40 {
@@ -70,8 +84,9 @@ func createFleet(g *gatewayProcess, n int) {
 		}
 		request := fmt.Sprintf(`{"name":"%s-%03d","size_bytes":%d,"target":%q,"ack":%q,"flush":%[5]q,"labels":{"team":%q,"env":%q}}`,
 			kind, i, int64(8<<30)<<(i%7), target(i), ack, []string{"data", "platform", "web", "it"}[i%4], []string{"prod", "prod", "test"}[i%3])
-		if status, reply := g.callAPI("POST", "/v1/volumes", request); status != http.StatusOK {
-			g.t.Fatal(reply)
+		send("POST", "/v1/volumes", request)
+		if target(i) == "" {
+			send("PUT", fmt.Sprintf("/v1/volumes/%s-%03d/attachments/pve%02d", kind, i, i%20), "{}")
 		}
 	}
 	for i := range kinds {

@@ -31,6 +31,7 @@ func TestDashboardJobs(t *testing.T) {
 	must(t, "tar", "-xf", sparseArchive(t, baseline.First.Path("standalone.tar.xz")), "--no-same-owner", "-C", g.dir)
 	g.start().awaitState("v", "available")
 
+	var held func() // ends the session that "hold" has opened
 	startScript(t, "jobs.test.ts").serve(func(verb, arg string) string {
 		switch verb {
 		case "isergate":
@@ -53,6 +54,22 @@ func TestDashboardJobs(t *testing.T) {
 			}
 			s.Kill()
 			return "accepted"
+		case "disks": // INITIATOR TARGET USER SECRET
+			words := strings.Fields(arg)
+			o := g.options(overTCP, words[0], words[1])
+			o.CHAP = &initiator.CHAP{User: words[2], Secret: words[3]}
+			return fmt.Sprint(countDisks(t, o))
+		case "hold":
+			held = g.path(arg, newHost).Kill
+		case "let-go":
+			held()
+		case "written-blocks":
+			p, data := g.path(arg, newHost), make([]byte, 512*512)
+			defer p.Kill()
+			if status := p.do([]byte{0x28, 0, 0, 0, 0, 0, 0, 2, 0, 0}, nil, data); status != 0 {
+				t.Fatalf("READ: status %02Xh", status)
+			}
+			return fmt.Sprint(bytes.Count(data, []byte{1}) / 512)
 		case "reserve":
 			const register, reserve, writeExclusive = 0, 1, 1
 			p := g.path(arg, newHost)
@@ -96,6 +113,21 @@ func TestDashboardJobs(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// countDisks logs in, and returns how many of the first LUNs the initiator can open.
+func countDisks(t *testing.T, o initiator.Options) (n int) {
+	s, err := initiator.Dial(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Kill()
+	for lun := range uint16(4) {
+		if _, err := s.OpenLUN(t.Context(), lun); err == nil {
+			n++
+		}
+	}
+	return n
 }
 
 // behindBasicAuth returns the equivalent of a login link at a reverse proxy that requires a

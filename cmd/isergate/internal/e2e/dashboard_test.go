@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
@@ -55,13 +56,16 @@ func TestDashboardInBrowser(t *testing.T) {
 	if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
+	started := 0
 	prepare := func(g *gatewayProcess) {
-		g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0")
+		started++
+		g.env, g.args = store.Env(), append(g.args, "--dashboard", "127.0.0.1:0", "--name", fmt.Sprint("gw", started))
 	}
 	c := startNodes(t, behindProxy(t, store, markup), 3, nil, prepare)
 
 	watched := c.all[0]
 	var owner *gatewayProcess
+	var dead string // the name of the killed owner
 	startScript(t, "cluster.test.ts").serve(func(verb, arg string) (reply string) {
 		switch verb {
 		case "isergate":
@@ -82,9 +86,18 @@ func TestDashboardInBrowser(t *testing.T) {
 			spare := c.add(watched.bucket(), nil, prepare, func(g *gatewayProcess) { g.args = append(g.args, "--name", "spare") })
 			spare.run(strings.Fields(arg)[1:]...)
 		case "kill-owner":
+			dead = owner.status().Name
 			owner.kill()
-		case "start-owner":
-			owner.start()
+		case "dead-node":
+			reply = dead
+		case "replace":
+			watched.run("cluster", "drain", dead, "--wait", "2m")
+			watched.run("cluster", "remove", dead)
+			c.add(watched.bucket(), nil, prepare).run("cluster", "join", strings.TrimSpace(watched.run("cluster", "token")))
+		case "owner":
+			reply = c.owner(arg).status().Name
+		case "copies":
+			reply = fmt.Sprint(len(slices.DeleteFunc(watched.show(arg).Replicas, func(r api.Replica) bool { return !r.InSync })))
 		case "kill-watched":
 			watched.kill()
 		case "restart-alone":

@@ -1,87 +1,78 @@
-// Creating volumes and targets, and changing policies and mappings.
-import { call, url } from "./api";
-import { Action, EncryptionField, Field, Select, SizeField, sizeOf, type Values } from "./form";
+// Creating and changing volumes, targets and mappings.
+import { call, messageOf, url } from "./api";
+import { Attach, attach, Attached, chosenHost, HostField } from "./attach";
+import { parseLabels, upgradePending } from "./fleet";
+import {
+  Action,
+  EncryptionField,
+  Field,
+  Lines,
+  Select,
+  SizeField,
+  sizeOf,
+  type Progress,
+  type Values,
+} from "./form";
 import { bytes } from "./format";
 import { ExportImage } from "./images";
 import { DeleteVolume, Protect, Rename, Undelete } from "./jobs";
 import { usePoll } from "./live";
-import type { Overview, Policy, Target, Volume } from "./types";
+import { DurabilityField, policyChange, PolicyFields } from "./policy";
+import { Revert } from "./revert";
+import type { Overview, Target, Volume } from "./types";
+import { Details, Notice, VolumeLink } from "./ui";
 
 const targetExample = "iqn.2026-11.com.example:storage";
 
-/** With blank, each field may be left at that choice. */
-export function PolicyFields({
-  policy,
-  blank,
-  overview: o,
-}: {
-  policy?: Policy;
-  blank?: string;
-  overview: Overview;
-}) {
-  const localBucket = o.nodes.some((n) => n.status?.bucket.local);
-  const levels = {
-    ...(blank && { "": blank }),
-    memory: "memory: lost in a crash",
-    local: "local: survives a power cut",
-    ...(o.member && { quorum: "quorum: on a majority of the replicas" }),
-    object: localBucket
-      ? "object: in the bucket, which is lost with its node"
-      : "object: survives the loss of all nodes",
-  };
-  return (
-    <>
-      <Select label="Acknowledge writes at" name="ack" options={levels} initial={policy?.ack} />
-      <Select label="Complete flushes at" name="flush" options={levels} initial={policy?.flush} />
-      <Select
-        label="While a level is unreachable"
-        name="on_unmet"
-        initial={policy?.on_unmet}
-        options={{
-          ...(blank && { "": blank === unchanged ? blank : "Default (block)" }),
-          block: "block: writes wait",
-          error: "error: writes fail",
-          degrade: "degrade: acknowledge at a lower level",
-        }}
-      />
-      <Field
-        label="Recovery point in seconds"
-        name="recovery_point"
-        type="number"
-        min={0}
-        step="any"
-        defaultValue={policy?.recovery_point_seconds}
-        placeholder={blank === unchanged ? blank : "Default"}
-        hint="How old data may get before it is uploaded. A longer time needs fewer requests. 0 is the default."
-      />
-    </>
-  );
-}
-
-export const unchanged = "Unchanged";
-
-/** Leaves out an empty recovery point, unless that removes the one in the old policy. */
-export const policyChange = (value: Values, old?: Policy) => ({
-  recovery_point_seconds:
-    value("recovery_point") || old?.recovery_point_seconds ? Number(value("recovery_point")) : undefined,
-  ack: value("ack") || null,
-  flush: value("flush") || null,
-  on_unmet: value("on_unmet") || null,
-});
-
 export function CreateVolume({ overview }: { overview: Overview }) {
-  async function submit(value: Values) {
-    const name = value("name").trim();
-    const encrypt = value("encrypt") === "on";
-    await call("POST", "v1/volumes", { name, size_bytes: sizeOf(value), encrypt, ...policyChange(value) });
-    location.hash = url`/volumes/${name}`;
+  async function submit(value: Values, { show }: Progress) {
+    const request = {
+      name: value("name").trim(),
+      size_bytes: sizeOf(value),
+      labels: value("labels").trim() ? parseLabels(value("labels")) : undefined,
+      history_seconds: Number(value("history")) * 3600,
+      encrypt: value("encrypt") === "on",
+      ...policyChange(value, overview),
+    };
+    const host = await chosenHost(value);
+    const { name, uuid } = await call<Volume>("POST", "v1/volumes", request);
+    if (!host) return void (location.hash = url`/volumes/${name}`);
+    // The form must not be submitted again once the volume exists.
+    await attach(uuid, host).then(
+      () => show(<Attached volume={name} host={host} />),
+      (error) =>
+        show(
+          <Notice tone="critical">
+            <VolumeLink name={name} /> was created, but not attached: {messageOf(error)}
+          </Notice>,
+        ),
+    );
   }
   return (
     <Action label="Create volume" kind="primary" submit={submit}>
       <Field label="Name" name="name" required />
       <SizeField label="Size" required />
-      <PolicyFields overview={overview} blank={`Default (${overview.member ? "quorum" : "local"})`} />
-      <EncryptionField />
+      <HostField optional />
+      <DurabilityField initial="standard" overview={overview} />
+      <Details title="More options">
+        <Lines
+          label="Labels"
+          name="labels"
+          hint="One KEY=VALUE per line. Snapshot schedules can select by label."
+        />
+        <Field
+          label="Hours of history"
+          name="history"
+          type="number"
+          step="any"
+          min={0}
+          max={720}
+          placeholder="Off"
+          hint="The volume can return to any time in its history."
+        />
+        <EncryptionField />
+        <PolicyFields overview={overview} blank="Default" />
+      </Details>
     </Action>
   );
 }
@@ -135,7 +126,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
     );
   return (
     <>
-      <MapDisk name={v.name} />
+      <Attach volume={v} />
       <Action
         label="Resize"
         title={`Resize ${v.name}`}
@@ -143,16 +134,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
       >
         <SizeField label="New size" required hint={`Now ${bytes(v.size_bytes)}. A volume can only grow.`} />
       </Action>
-      <Action
-        label="Change policy"
-        title={`Policy of ${v.name}`}
-        submit={(value) =>
-          call("PATCH", path, { ...policyChange(value, v.policy), dirty_budget_bytes: sizeOf(value) })
-        }
-      >
-        <PolicyFields policy={v.policy} overview={overview} />
-        <SizeField label="Dirty budget" hint={`Leave empty to keep ${bytes(v.dirty_budget_bytes)}.`} />
-      </Action>
+      {!upgradePending(overview) && <Revert volume={v} />}
       <Rename volume={v} />
       <ExportImage name={v.name} size={v.size_bytes} />
       <Protect volume={v} />

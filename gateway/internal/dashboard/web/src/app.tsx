@@ -8,6 +8,7 @@ import { useOverview } from "./live";
 import { AdministrationPage } from "./pages/administration";
 import { ConnectPage } from "./pages/connect";
 import { CostPage } from "./pages/cost";
+import { HostsPage } from "./pages/hosts";
 import { LoginPage } from "./pages/login";
 import { AuditPage, EventsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
@@ -21,14 +22,15 @@ import { VolumesPage } from "./pages/volumes";
 import { PerformancePage } from "./performance";
 import { faults, toneOf } from "./problems";
 import type { Overview } from "./types";
-import { Badge, Empty, Icon, Loaded, Nodes, Notice, Stale } from "./ui";
+import { Badge, Empty, Icon, Loaded, Notice, Site, Stale } from "./ui";
 import "./style.css";
 
 const sections = [
   ["overview", "Overview"],
   ["volumes", "Volumes"],
-  ["performance", "Performance"],
+  ["hosts", "Hosts"],
   ["nodes", "Nodes"],
+  ["performance", "Performance"],
   ["targets", "Targets"],
   ["recovery", "Recovery"],
   ["cost", "Cost"],
@@ -81,6 +83,8 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       ) : (
         <VolumesPage key={route} query={route.query ?? ""} overview={overview} />
       );
+    case "hosts":
+      return <HostsPage overview={overview} />;
     case "performance":
       return <PerformancePage />;
     case "nodes":
@@ -115,7 +119,12 @@ function Frame({ login, route }: { login: Login; route: Route }) {
   const { data } = live;
   const stale = !!live.error;
   const found = data ? faults(data) : [];
+  const [menu, setMenu] = useState(false); // on a phone
+  const problemCount = found.length > 0 && (
+    <Badge tone={stale ? "neutral" : toneOf(data?.verdict)}>{found.length}</Badge>
+  );
   useEffect(() => {
+    setMenu(false);
     document.title = `${route.name ?? titles.get(route.section) ?? "Not found"} · isergate`;
     if (document.activeElement?.closest(".tabs")) return;
     main.current?.focus();
@@ -124,21 +133,22 @@ function Frame({ login, route }: { login: Login; route: Route }) {
 
   return (
     <div class="frame">
-      <aside>
+      <aside class={menu ? "open" : undefined}>
         <p class="brand">
           <img src="icon.svg" alt="" />
           isergate
         </p>
-        <nav>
+        <button class="phone" aria-expanded={menu} onClick={() => setMenu(!menu)}>
+          Menu {problemCount}
+        </button>
+        <nav onClick={() => setMenu(false)}>
           {sections
             .filter(([id]) => !adminSections.includes(id) || login.role === "admin")
             .map(([id, title]) => (
               <a key={id} href={`#/${id}`} aria-current={id === route.section && "page"}>
                 <Icon name={id} />
                 {title}
-                {id === "overview" && found.length > 0 && (
-                  <Badge tone={stale ? "neutral" : toneOf(data?.verdict)}>{found.length}</Badge>
-                )}
+                {id === "overview" && problemCount}
               </a>
             ))}
         </nav>
@@ -177,9 +187,9 @@ function Frame({ login, route }: { login: Login; route: Route }) {
         <Stale.Provider value={stale}>
           <Loaded from={live}>
             {(overview) => (
-              <Nodes.Provider value={overview.nodes}>
+              <Site.Provider value={overview}>
                 <Page route={route} overview={overview} />
-              </Nodes.Provider>
+              </Site.Provider>
             )}
           </Loaded>
         </Stale.Provider>

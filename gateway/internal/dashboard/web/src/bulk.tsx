@@ -1,7 +1,6 @@
 // Selecting volumes in a list, and acting on all of them.
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
-import { PolicyFields, policyChange, unchanged } from "./actions";
 import { call, url } from "./api";
 import { runBatch, type Job, type Outcome } from "./batch";
 import { parseLabels } from "./fleet";
@@ -9,8 +8,9 @@ import { Action, Field, Lines, mayChange, Select, type ActionProps, type Values 
 import { count, number, words } from "./format";
 import { DeleteFields, deletionOf, setProtection, verify } from "./jobs";
 import { LimitFields, limitsOf } from "./limits";
+import { DurabilityField, policyChange, PolicyFields } from "./policy";
 import type { Overview, VolumeSummary } from "./types";
-import { Badge, Meter, Table } from "./ui";
+import { Badge, Details, Meter, Table } from "./ui";
 
 interface Item {
   uuid: string;
@@ -154,11 +154,14 @@ export function BulkActions({
         <Field label="Name" name="name" required hint="Each volume's snapshot is taken at its own time." />
       </BulkAction>
       <BulkAction
-        label="Change policy"
+        label="Change durability"
         selection={selection}
-        job={(value) => (v) => call("PATCH", path(v), policyChange(value))}
+        job={(value) => (v) => call("PATCH", path(v), policyChange(value, overview))}
       >
-        <PolicyFields overview={overview} blank={unchanged} />
+        <DurabilityField overview={overview} />
+        <Details title="More options">
+          <PolicyFields overview={overview} blank="Unchanged" />
+        </Details>
       </BulkAction>
       <BulkAction label="Change labels" selection={selection} job={relabel}>
         <Lines label="Labels to set" name="labels" hint="One KEY=VALUE per line." />

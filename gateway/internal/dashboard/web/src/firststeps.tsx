@@ -11,7 +11,7 @@ const fewVolumes = 3;
 export function FirstSteps({ overview: o }: { overview: Overview }) {
   const [hidden, setHidden] = useState(localStorage.getItem("first-steps") === "hidden");
   const volumes = o.volumes.filter((v) => !v.trashed);
-  const target = volumes.flatMap((v) => v.mappings)[0]?.target;
+  const attached = volumes.find((v) => v.mappings.length > 0);
   const has = (safeguard: string) => volumes.some((v) => !v.lacks?.includes(safeguard));
   const steps = [
     {
@@ -21,15 +21,15 @@ export function FirstSteps({ overview: o }: { overview: Overview }) {
       done: volumes.length > 0,
     },
     {
-      title: "Map it to a target",
-      text: "Hosts see the volume as a LUN of that target.",
-      link: volumes[0] && url`#/volumes/${volumes[0].name}/access`,
-      done: !!target,
+      title: "Attach it to a host",
+      text: "You need the host's initiator name.",
+      link: volumes[0] && url`#/volumes/${volumes[0].name}`,
+      done: !!attached,
     },
     {
       title: "Connect a host",
-      text: "Grant its initiator access, and copy the login commands.",
-      link: target && "#/targets",
+      text: "Connect shows the commands to run there.",
+      link: attached && url`#/volumes/${attached.name}`,
       done: o.nodes.some((n) => n.status?.sessions),
     },
     {

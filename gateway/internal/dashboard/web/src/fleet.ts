@@ -1,9 +1,13 @@
 // Filtering, sorting and totals for the list of volumes.
-import { shortID } from "./format";
-import type { Load, Overview, Standby, StandbyVolume, VolumeBase, VolumeSummary } from "./types";
+import { availability } from "./availability";
+import { presetOf } from "./durability";
+import { sentence, shortID } from "./format";
+import type { Load, Mapping, Overview, Standby, StandbyVolume, VolumeBase, VolumeSummary } from "./types";
 
 export const labelsOf = (v: VolumeBase) => Object.entries(v.labels ?? {}).map((pair) => pair.join("="));
-export const targetsOf = (v: VolumeBase) => [...new Set(v.mappings.map((m) => m.target))];
+/** The host of an attachment. Any other mapping is known by its target. */
+export const hostOfMapping = (m: Mapping) => m.host_name ?? m.host ?? m.target;
+export const hostsOf = (v: VolumeBase) => [...new Set(v.mappings.map(hostOfMapping))];
 export const policyOf = ({ policy: p }: VolumeBase) => (p.ack === p.flush ? p.ack : `${p.ack} / ${p.flush}`);
 export const iops = (l?: Load) => (l ? l.read_iops + l.write_iops : 0);
 export const throughput = (l?: Load) => (l ? l.read_bytes_per_second + l.write_bytes_per_second : 0);
@@ -20,6 +24,9 @@ export const unknownLosses = (s: Standby) =>
 
 export const nodeName = (o: Pick<Overview, "nodes">, id?: string) =>
   o.nodes.find((n) => n.id === id)?.name || shortID(id);
+
+/** Host names and reverts are available once the upgrade is finalized. */
+export const upgradePending = (o?: Overview) => !!o?.nodes.some((n) => n.status?.upgrade_pending);
 
 /** A property that volumes can be filtered by. */
 export interface Facet {
@@ -39,8 +46,8 @@ export function facetsOf(o: Overview): Record<string, Facet> {
       text: (id) => o.problems.find((p) => p.id === id)?.title ?? "Closed problem",
     },
     ...(o.member && { owner: { values: (v) => (v.owner ? [v.owner] : []), text: (id) => nodeName(o, id) } }),
-    target: { values: (v) => (v.mappings.length ? targetsOf(v) : ["Not mapped"]) },
-    policy: { values: (v) => [policyOf(v)] },
+    host: { values: (v) => (v.mappings.length ? hostsOf(v) : ["Not attached"]) },
+    durability: { values: (v) => [presetOf(v.policy, o.member)], text: sentence },
     label: { values: labelsOf },
     coverage: {
       values: gapsOf,
@@ -68,10 +75,13 @@ export function filterVolumes(o: Overview, view: URLSearchParams): VolumeSummary
     [
       v.name,
       v.uuid,
-      v.trashed ? "in the trash" : v.health?.title,
+      availability(v).title,
+      v.health?.title,
       policyOf(v),
       nodeName(o, v.owner),
-      ...targetsOf(v),
+      presetOf(v.policy, o.member),
+      ...hostsOf(v),
+      ...v.mappings.map((m) => m.target),
       ...labelsOf(v),
     ]
       .join(" ")
@@ -101,7 +111,7 @@ const severities = ["ok", "notice", "warning", "critical"];
 export const volumeKeys = (o: Overview): SortKeys<VolumeSummary> => ({
   Name: (v) => v.name,
   Status: (v) => severities.indexOf(v.health?.severity ?? "ok"),
-  Survives: (v) => (v.survives?.all_nodes ? -1000 : -(v.survives?.node_failures ?? 0)),
+  Durability: (v) => presetOf(v.policy, o.member),
   IOPS: (v) => iops(v.load),
   Throughput: (v) => throughput(v.load),
   Latency: (v) => v.load?.latency_seconds ?? 0,
@@ -109,8 +119,23 @@ export const volumeKeys = (o: Overview): SortKeys<VolumeSummary> => ({
   Stored: (v) => v.stored_bytes,
   Lag: (v) => v.rpo_seconds,
   Owner: (v) => nodeName(o, v.owner),
-  Target: (v) => v.mappings[0]?.target ?? "",
+  Host: (v) => hostsOf(v)[0] ?? "",
 });
+
+/** How far the replacement of a node has come since the overview before it. */
+export function replacementProgress(before: Overview, now: Overview, node: string) {
+  const voters = (o: Overview) => o.nodes.filter((n) => n.voter).length;
+  const known = new Set(before.nodes.map((n) => n.id));
+  const removed = !now.nodes.some((n) => n.id === node);
+  const joined = removed && now.nodes.some((n) => !known.has(n.id) && n.condition === "up");
+  // Between the removal and the join, a volume has fewer replicas, all of them in sync.
+  const had = new Map(before.volumes.map((v) => [v.uuid, v.replicas]));
+  const whole = now.volumes.filter(
+    (v) => !v.stale && v.replicas_in_sync >= Math.max(v.replicas, had.get(v.uuid) ?? 0),
+  ).length;
+  const volumes = now.volumes.length;
+  return { joined, whole, volumes, complete: joined && whole === volumes && voters(now) >= voters(before) };
+}
 
 /** Parses one KEY=VALUE per line. The server checks the keys and values. */
 export function parseLabels(text: string): Record<string, string> {

@@ -45,7 +45,13 @@ export function Action(props: ActionProps) {
   );
 }
 
-function Dialog({
+/** The browser cannot point at an invalid field while it is folded away. */
+function unfold(event: Event) {
+  (event.target as Element).closest("details")?.setAttribute("open", "");
+}
+
+/** The form of an Action, for a caller that opens it itself. Without submit, it only shows its children. */
+export function Dialog({
   label,
   title = label,
   kind,
@@ -53,7 +59,7 @@ function Dialog({
   submit,
   children,
   onClose,
-}: ActionProps & { onClose: () => void }) {
+}: Omit<ActionProps, "submit"> & { submit?: ActionProps["submit"]; onClose: () => void }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [state, setState] = useState<{ busy?: boolean; error?: string }>({});
   const [typed, setTyped] = useState("");
@@ -75,7 +81,7 @@ function Dialog({
       setShown({ content });
     }
     try {
-      await submit((name) => String(data.get(name) ?? ""), { show, stop: stopper.signal });
+      await submit?.((name) => String(data.get(name) ?? ""), { show, stop: stopper.signal });
       setState({});
       if (!keepOpen) close();
     } catch (error) {
@@ -85,14 +91,14 @@ function Dialog({
 
   return (
     <dialog ref={dialog} aria-label={title} onClose={onClose}>
-      <form onSubmit={onSubmit}>
+      <form onSubmit={onSubmit} onInvalidCapture={unfold}>
         <h2>{title}</h2>
         {shown ? shown.content : children}
         {confirm && !shown && (
           <Field label={`Type ${confirm} to confirm`} onInput={(e) => setTyped(e.currentTarget.value)} />
         )}
         {state.error && <Notice tone="critical">{sentence(state.error)}</Notice>}
-        {shown ? (
+        {shown || !submit ? (
           <div class="actions">
             <button type="button" key={state.busy} onClick={state.busy ? () => stopper.abort() : close}>
               {state.busy ? "Stop" : "Close"}
@@ -177,19 +183,34 @@ export function Select({
   name,
   options,
   initial = "",
+  required,
+  onChange,
 }: {
   label: string;
   name: string;
-  options: Record<string, string>;
+  /** The text of each value. A list keeps its order even if values look like numbers. */
+  options: Record<string, string> | [string, string][];
   initial?: string;
+  required?: boolean;
+  onChange?: (value: string) => void;
 }) {
   const id = useId();
   const [value, setValue] = useState(initial);
+  function change(chosen: string) {
+    setValue(chosen);
+    onChange?.(chosen);
+  }
   return (
     <div class="field">
       <label for={id}>{label}</label>
-      <select id={id} name={name} value={value} onChange={(e) => setValue(e.currentTarget.value)}>
-        {Object.entries(options).map(([key, text]) => (
+      <select
+        id={id}
+        name={name}
+        value={value}
+        required={required}
+        onChange={(e) => change(e.currentTarget.value)}
+      >
+        {(Array.isArray(options) ? options : Object.entries(options)).map(([key, text]) => (
           <option key={key} value={key}>
             {text}
           </option>
@@ -198,6 +219,50 @@ export function Select({
     </div>
   );
 }
+
+/** A choice among a few options that each need a sentence. */
+export const Choice = ({
+  label,
+  name,
+  options,
+  initial,
+}: {
+  label: string;
+  name: string;
+  options: { value: string; label: string; hint: string }[];
+  initial?: string;
+}) => (
+  <fieldset class="choice">
+    <legend>{label}</legend>
+    {options.map((o) => (
+      <label key={o.value}>
+        <input type="radio" name={name} value={o.value} defaultChecked={o.value === initial} />
+        <b>{o.label}</b>
+        <small>{o.hint}</small>
+      </label>
+    ))}
+  </fieldset>
+);
+
+/** The value of a datetime-local input. */
+const localTime = (ms: number) =>
+  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+
+export const TimeField = ({ initial }: { initial: number }) => (
+  <Field
+    label="Time"
+    name="at"
+    type="datetime-local"
+    step={1}
+    required
+    defaultValue={localTime(initial)}
+    hint="In this browser's time zone. The last state up to this time is used."
+  />
+);
+
+/** The time in a form's TimeField. Unchanged, it is exact, also in an hour that daylight saving repeats. */
+export const timeOf = (value: Values, initial: number) =>
+  new Date(Date.parse(value("at")) === Date.parse(localTime(initial)) ? initial : value("at")).toISOString();
 
 const units = { 20: "MiB", 30: "GiB", 40: "TiB" };
 

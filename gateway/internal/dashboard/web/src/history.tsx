@@ -1,18 +1,18 @@
 // A volume's history: the window as a timeline, and restores to a time in it.
-import { useState } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
 import { call, url } from "./api";
-import { Action, Field, mayChange, type Progress, type Values } from "./form";
+import { upgradePending } from "./fleet";
+import { Action, Field, mayChange, TimeField, timeOf, type Progress, type Values } from "./form";
 import { bytes, count, duration, timestamp } from "./format";
 import { usePoll } from "./live";
+import { Revert } from "./revert";
 import type { HistoryWindow, Snapshot, Timeline, Volume } from "./types";
-import { Card, Empty, Facts, Loaded, Notice, VolumeLink } from "./ui";
+import { Card, Empty, Facts, Loaded, Notice, Site, VolumeLink } from "./ui";
 
 const timelinePollMs = 60_000; // each poll lists the window in the bucket
 const maxMarkers = 200;
 
 const iso = (ms: number) => new Date(ms).toISOString();
-/** The value of a datetime-local input. */
-const localTime = (ms: number) => iso(ms - new Date(ms).getTimezoneOffset() * 60_000).slice(0, 19);
 
 const SetHistory = ({ volume: v }: { volume: Volume }) => (
   <Action
@@ -37,21 +37,10 @@ const SetHistory = ({ volume: v }: { volume: Volume }) => (
 
 function Restore({ volume: v, at }: { volume: Volume; at: number }) {
   const path = url`v1/volumes/${v.name}`;
-  // An unchanged field keeps the selected instant, also in an hour that daylight saving repeats.
-  const chosen = (value: Values) =>
-    Date.parse(value("at")) === Date.parse(localTime(at)) ? iso(at) : new Date(value("at")).toISOString();
+  const chosen = (value: Values) => timeOf(value, at);
   const asOf = (result: Volume) => <time>{result.as_of && timestamp(result.as_of)}</time>;
-  const time = (
-    <Field
-      label="Time"
-      name="at"
-      type="datetime-local"
-      step={1}
-      required
-      defaultValue={localTime(at)}
-      hint="In this browser's time zone. The last state up to this time is used."
-    />
-  );
+  const time = <TimeField initial={at} />;
+  const mayRevert = !upgradePending(useContext(Site));
   async function clone(value: Values, { show }: Progress) {
     const made = await call<Volume>("POST", `${path}/clone`, {
       name: value("name").trim(),
@@ -73,11 +62,15 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
         {time}
         <Field label="Name" name="name" required />
       </Action>
-      <Action label="Roll back to a time" kind="danger" confirm={v.name} submit={rollBack}>
-        {time}
-        <p>Later writes are discarded. The history keeps them until they leave the window.</p>
-        {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
-      </Action>
+      {mayRevert ? (
+        <Revert volume={v} at={at} />
+      ) : (
+        <Action label="Roll back to a time" kind="danger" confirm={v.name} submit={rollBack}>
+          {time}
+          <p>Later writes are discarded. The history keeps them until they leave the window.</p>
+          {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
+        </Action>
+      )}
     </>
   );
 }
@@ -212,7 +205,9 @@ function Window({ volume: v, window: w }: { volume: Volume; window: HistoryWindo
           </>
         )}
       </Loaded>
-      {mayChange() && <p class="footnote">Select a time on the timeline, then clone or roll back.</p>}
+      {mayChange() && (
+        <p class="footnote">Select a time on the timeline, then clone the volume or revert it.</p>
+      )}
     </Card>
   );
 }
@@ -225,7 +220,7 @@ export const VolumeHistory = ({ volume: v }: { volume: Volume }) =>
       <Empty>
         {v.history
           ? `History is on for ${duration(v.history.seconds)}. It begins once its first state is in the bucket.`
-          : "History is off. Turn it on to clone or roll back the volume as of any time."}
+          : "History is off. Turn it on to clone or revert the volume as of any time."}
       </Empty>
     </Card>
   );

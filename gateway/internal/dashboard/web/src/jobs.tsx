@@ -87,7 +87,7 @@ export function DeleteVolume({ volume: v }: Props) {
   return (
     <Action label="Delete" title={`Delete ${v.name}`} kind="danger" confirm={v.name} submit={submit}>
       {v.protected && <Notice>This volume is protected. Unprotect it first.</Notice>}
-      {v.mappings.length > 0 && <Notice>This volume is mapped. Unmap it first.</Notice>}
+      {v.mappings.length > 0 && <Notice>Detach or unmap this volume first.</Notice>}
       <DeleteFields />
     </Action>
   );

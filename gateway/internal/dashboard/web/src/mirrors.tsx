@@ -35,8 +35,6 @@ export const VolumeMirrors = ({ volume: { mirrors } }: { volume: Volume }) =>
           Mirror: (m) => m.name,
           State: (m) => <State state={m.state} />,
           "Behind the bucket": lag,
-          "Sequence number": (m) =>
-            m.watermark.lsn || m.state === "current" ? number(m.watermark.lsn) : "Unknown",
         }}
       />
       {mirrors.map(

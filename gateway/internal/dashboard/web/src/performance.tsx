@@ -26,16 +26,55 @@ const causes: Record<string, string> = {
 
 const minute = (seconds: number) => timestamp(new Date(seconds * 1000).toISOString()).slice(0, -3);
 
-const LoadCharts = (props: Axis & { samples: Sample[] }) => (
+type Samples = Axis & { samples: Sample[] };
+
+const TrafficCharts = ({ period = "", ...props }: Samples & { period?: string }) => (
   <>
-    <Chart title="IOPS" series={{ Read: "read_iops", Write: "write_iops" }} format={compact} {...props} />
     <Chart
-      title="Throughput"
+      title={`IOPS${period}`}
+      series={{ Read: "read_iops", Write: "write_iops" }}
+      format={compact}
+      {...props}
+    />
+    <Chart
+      title={`Throughput${period}`}
       series={{ Read: "read_bytes_per_second", Write: "write_bytes_per_second" }}
       format={(n) => `${bytes(n)}/s`}
       binary
       {...props}
     />
+  </>
+);
+
+/** The site's last hour, for the overview. */
+export function RecentLoad() {
+  const { data: c, error } = usePoll<Charts>("v1/charts?seconds=3600", 15_000);
+  const missing =
+    c?.recording === false
+      ? "Charts are kept once the upgrade is finalized."
+      : "The chart of the last hour begins within two minutes.";
+  return (
+    <div class="columns recent">
+      {c?.points.length ? (
+        <TrafficCharts
+          period=", last hour"
+          samples={c.points}
+          step={c.step_seconds}
+          events={c.events}
+          slow={c.slow_periods}
+        />
+      ) : (
+        <Card>
+          <Empty>{c ? missing : error ? `No chart: ${error}.` : "Loading…"}</Empty>
+        </Card>
+      )}
+    </div>
+  );
+}
+
+const LoadCharts = (props: Samples) => (
+  <>
+    <TrafficCharts {...props} />
     <Chart
       title="Mean latency"
       series={{ Read: "read_latency_seconds", Write: "write_latency_seconds" }}

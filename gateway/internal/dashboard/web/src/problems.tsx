@@ -1,6 +1,7 @@
 // The server's verdict and problems. The dashboard only displays them.
 import { useContext } from "preact/hooks";
 import { call, url } from "./api";
+import { availability } from "./availability";
 import { Action } from "./form";
 import { count, number, sentence, timestamp } from "./format";
 import { RunbookEntry } from "./pages/runbook";
@@ -12,17 +13,22 @@ const tones: Record<string, Tone> = { ok: "ok", notice: "info", warning: "warnin
 
 export const toneOf = (severity = "") => tones[severity] ?? "neutral";
 
-export function VolumeStatus({ volume: { health, stale, trashed } }: { volume: VolumeSummary }) {
-  const tone = toneOf(health?.severity);
-  if (tone === "ok" && (stale || trashed)) return <Badge>{trashed ? "In the trash" : health?.title}</Badge>;
-  return <Status tone={tone} title={health?.title ?? "Unknown"} />;
+export function VolumeStatus({ volume }: { volume: VolumeSummary }) {
+  const { title, severity, problem } = availability(volume);
+  const tone = toneOf(severity);
+  return (
+    <div class="status">
+      <Status tone={tone} title={title} />
+      {problem && <small class={tone}>{problem}</small>}
+    </div>
+  );
 }
 
 /** The problems that decide the verdict. */
 export const faults = (o: Overview) => o.problems.filter((p) => p.severity !== "notice");
 
 const verdicts: Partial<Record<Tone, string>> = {
-  ok: "All contracts are met",
+  ok: "The site is healthy",
   warning: "Attention needed",
   critical: "Data or availability is at risk",
 };

@@ -167,13 +167,16 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
                 </>
               ),
               Taken: (s) => <time>{timestamp(s.created)}</time>,
-              Level: (s) =>
+              Stored: (s) =>
                 s.deleted ? (
                   <Badge>Deleted</Badge>
                 ) : s.damage ? (
                   <Status tone="critical" title="Damaged" />
                 ) : (
-                  <Status tone={s.level === "object" ? "ok" : "warning"} title={s.level} />
+                  <Status
+                    tone={s.level === "object" ? "ok" : "warning"}
+                    title={s.level === "object" ? "In the bucket" : "Uploading"}
+                  />
                 ),
               Frees: (s) =>
                 s.frees_bytes == null ? <span title="Not measured yet">–</span> : bytes(s.frees_bytes),

@@ -5,22 +5,24 @@ import { url } from "./api";
 import { nodeName } from "./fleet";
 import { bytes, number, sentence } from "./format";
 import type { Live } from "./live";
-import type { NodeOverview, Gathered } from "./types";
+import type { Gathered, Overview } from "./types";
 
 export type Tone = "ok" | "info" | "warning" | "critical" | "neutral";
 
 /** True inside a part of the page whose data is no longer current. */
 export const Stale = createContext(false);
 
-export const Nodes = createContext<NodeOverview[]>([]);
+/** The current overview. Unlike props, it stays current in an open dialog. */
+export const Site = createContext<Overview | undefined>(undefined);
 
-export const NodeName = ({ id }: { id?: string }) => <>{nodeName({ nodes: useContext(Nodes) }, id)}</>;
+export const NodeName = ({ id }: { id?: string }) => <>{nodeName(useContext(Site) ?? { nodes: [] }, id)}</>;
 
 const icons = {
   overview: "M3 12h4l3-8 4 16 3-8h4",
   performance: "M4 4v16h16M8 15l4-5 3 3 5-7",
   runbook: "M12 6c-2-2-6-2-9-1v14c3-1 7-1 9 1 2-2 6-2 9-1V5c-3-1-7-1-9 1v14",
   volumes: "M4 6c0-4 16-4 16 0s-16 4-16 0v12c0 4 16 4 16 0V6M4 12c0 4 16 4 16 0",
+  hosts: "M3 5h18v11H3zM8 20h8M12 16v4",
   nodes: "M3 4h18v6H3zM3 14h18v6H3zM7 7h.1M7 17h.1",
   recovery: "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4",
   targets: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
@@ -125,6 +127,14 @@ export const Facts = ({ of }: { of: Record<string, Children> }) => (
         ),
     )}
   </dl>
+);
+
+/** Folds away what daily work does not need. */
+export const Details = ({ title = "Details", children }: { title?: string; children: Children }) => (
+  <details class="details">
+    <summary>{title}</summary>
+    <div>{children}</div>
+  </details>
 );
 
 export const Meter = ({ ratio, warn, children }: { ratio: number; warn?: boolean; children: Children }) => (
@@ -285,7 +295,12 @@ export function Table<T>({
               {cells.map(
                 ([name, cell]) =>
                   cell && (
-                    <td key={name} data-label={name} class={figures.includes(name) ? "figure" : undefined}>
+                    <td
+                      key={name}
+                      data-label={name}
+                      data-sorted={sorting?.order.replace(/^-/, "") === name || undefined}
+                      class={figures.includes(name) ? "figure" : undefined}
+                    >
                       <div>{cell(row)}</div>
                     </td>
                   ),
@@ -317,6 +332,21 @@ export function Copy({ text }: { text: string }) {
 export const ShownOnce = ({ text }: { text: string }) => (
   <div class="secret">
     <pre>{text}</pre>
+    <Copy text={text} />
+  </div>
+);
+
+/** A shell script, with its comments dimmed. */
+export const Script = ({ text }: { text: string }) => (
+  <pre tabIndex={0}>
+    {text.split(/^/m).map((line) => (line.startsWith("#") ? <span class="comment">{line}</span> : line))}
+  </pre>
+);
+
+/** Commands in a dialog, for pasting into a shell. */
+export const Commands = ({ text }: { text: string }) => (
+  <div class="commands">
+    <Script text={text} />
     <Copy text={text} />
   </div>
 );

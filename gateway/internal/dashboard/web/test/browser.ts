@@ -35,7 +35,8 @@ const browser = await chromium.launch({
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
   ],
 });
-const desktop = { width: 1360, height: 860 };
+export const desktop = { width: 1360, height: 860 };
+export const phone = { width: 390, height: 800 };
 export const page = await browser.newPage({ viewport: desktop });
 const findings: string[] = [];
 let expectedError: RegExp | undefined;
@@ -72,13 +73,24 @@ export async function tab(name: string) {
   await gone(".loading");
 }
 
+export const unfold = (summary: string) => find(".details > summary", summary).press("Enter");
+
+/** Presses a button of the card with that title. */
+export const pressIn = (card: string, name: string) =>
+  page
+    .locator("section", { has: page.getByRole("heading", { name: card, exact: true }) })
+    .getByRole("button", { name, exact: true })
+    .press("Enter");
+
+/** A field of the open dialog, or else of the page. */
+const field = (label: string) =>
+  page.locator("dialog, body:not(:has(dialog))").getByLabel(label, { exact: true });
+
 export async function fill(fields: Record<string, string>) {
-  for (const [label, value] of Object.entries(fields))
-    await page.getByLabel(label, { exact: true }).fill(value);
+  for (const [label, value] of Object.entries(fields)) await field(label).fill(value);
 }
 
-export const choose = (label: string, value: string) =>
-  page.getByLabel(label, { exact: true }).selectOption(value);
+export const choose = (label: string, value: string) => field(label).selectOption(value);
 
 /** Submits the open dialog. */
 export const start = () => page.locator("dialog button").last().press("Enter");
@@ -101,12 +113,12 @@ export async function act(button: string, fields: Record<string, string> = {}) {
   await submit();
 }
 
-/** Checks accessibility, overflow and markup injection. */
+/** Checks accessibility, overflow, broken words and markup injection. */
 export async function inspect(name: string, usualLook = "light") {
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axeCore.source);
   for (const look of screenshots ? looks : [usualLook]) {
     await page.emulateMedia({ colorScheme: look === "dark" ? "dark" : "light" });
-    await page.setViewportSize(look === "phone" ? { width: 390, height: 800 } : desktop);
+    await page.setViewportSize(look === "phone" ? phone : desktop);
     const found = await page.evaluate(async () => {
       const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
       const list = violations
@@ -117,6 +129,16 @@ export async function inspect(name: string, usualLook = "light") {
         [...document.querySelectorAll(".problem > div")].some((e) => e.clientWidth > 0 && e.clientWidth < 100)
       )
         list.push("a problem's text is squeezed");
+      const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+      const range = document.createRange();
+      for (let text; (text = texts.nextNode());)
+        for (const word of text.textContent?.matchAll(/(?<!\S)[A-Za-z]{2,14}(?=[.,:]?(\s|$))/g) ?? []) {
+          range.setStart(text, word.index);
+          range.setEnd(text, word.index + word[0].length);
+          const lines = new Set([...range.getClientRects()].filter((r) => r.width > 0).map((r) => r.top));
+          if (lines.size > 1 && text.parentElement?.checkVisibility())
+            list.push(`"${word[0]}" breaks across lines`);
+        }
       if (document.getElementById("injected")) list.push("text became markup");
       return list;
     });
@@ -128,6 +150,7 @@ export async function inspect(name: string, usualLook = "light") {
         fullPage: !(await page.locator("dialog").count()),
       });
   }
+  await page.setViewportSize(desktop);
 }
 
 export async function actOn(row: string, button: string, fields: Record<string, string> = {}) {

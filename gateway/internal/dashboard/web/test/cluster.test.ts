@@ -7,6 +7,7 @@ import {
   ask,
   choose,
   close,
+  desktop,
   expectErrors,
   fill,
   find,
@@ -14,13 +15,16 @@ import {
   inspect,
   markup,
   page,
+  phone,
   press,
+  pressIn,
   run,
   screenshots,
   see,
   start,
   submit,
   tab,
+  unfold,
   visit,
 } from "./browser";
 
@@ -54,8 +58,9 @@ async function provision() {
   await fill({ Name: "db01", Size: "200.1" });
   await inspect("create");
   await submit();
-  await act("Map", { Target: target });
+  await see("dd", /^Standard/);
   await tab("Access");
+  await act("Map", { Target: target });
   await see("td", target);
   await ask(`load ${target}`);
   expectErrors(/status of 4/);
@@ -123,11 +128,11 @@ async function useImage() {
   assert(readFileSync(await download.path()).equals(buffer));
   await act("Set limits", { "Maximum MiB/s": "25" });
   await see("dd", "25 MiB/s");
+  await tab("Access");
   await press("Map");
   await fill({ Target: target });
   await page.getByLabel("Access").selectOption("read");
   await submit();
-  await tab("Access");
   await see("td", "Read-only");
   await visit("overview");
   await ask(`isergate lun unmap ${target} 1`);
@@ -211,8 +216,8 @@ async function observe() {
 async function surviveFaults() {
   await ask("avoid-owner db01");
   await page.goto(await ask("isergate dashboard"));
-  await see(".verdict", "All contracts are met");
-  await see("tr", /db01.*1 node failure/);
+  await see(".verdict", "The site is healthy");
+  await see("tr", /db01.*Online.*Standard/);
   await ask("isergate volume set db01 --ack local --flush local");
   await act("Dismiss");
   await see("summary", "1 dismissed notice");
@@ -233,16 +238,33 @@ async function surviveFaults() {
   await act("Acknowledge");
   await gone("[data-code=writes_lost]");
   await ask("isergate volume set db01 --ack quorum --flush quorum");
-  await visit("nodes");
-  await see("dt", "Down since");
+  await see(".tile", /Volumes online2 of 2.*2 with a copy missing/);
+  await visit("volumes");
+  await see("tr", /db01.*Online, 2 of 3 copies/);
+  assert.doesNotMatch(await page.innerText("tbody"), /Node down/);
   await visit("overview");
   await ask("stop-s3");
   await find("[data-code=bucket_unreachable] summary", "Details").press("Enter");
   await see("[data-code=bucket_unreachable] small", markup);
   await inspect("degraded", "dark");
   await ask("start-s3");
-  await ask("start-owner");
-  await see(".verdict", "All contracts are met");
+}
+
+async function replaceNode() {
+  const dead = await ask("dead-node");
+  await visit("nodes");
+  await see("dt", "Down since");
+  await pressIn(dead, "Replace");
+  await start();
+  const commands = await find("dialog pre", `--replace ${dead} --address 127.0.0.1`).innerText();
+  await see("dialog li", /^Waiting.*in sync for 0 of 2 volumes/);
+  await inspect("replace", "phone");
+  await ask(`replace ${JSON.stringify(commands)}`);
+  await see("dialog [role=alert]", "The replacement is complete");
+  assert.equal(await ask("copies db01"), "3");
+  await close();
+  await visit("overview");
+  await see(".verdict", "The site is healthy");
   await see(".tile", "Nodes up3 of 3");
 }
 
@@ -261,12 +283,56 @@ async function addAndRemoveNode() {
   await see(".tile", "Nodes up3 of 3");
 }
 
+async function moveAndMaintain() {
+  await visit("volumes/db01");
+  await press("Move");
+  const node = await page.locator("dialog option:checked").textContent();
+  assert(node && !node.includes("serves it now"));
+  await submit();
+  await see("tr", `${node}Serves it`);
+  await see(".footnote", `Kept on ${node}`);
+  assert.equal(await ask("owner db01"), node);
+
+  await visit("nodes");
+  await see(".facts", /Disk[\d.]+ .iB free of.*Memory[\d.]+ .iB free of.*CPU\d+% of \d+ core/);
+  await pressIn(node, "Start maintenance");
+  await submit();
+  await see(".maintenance [role=status]", "Safe to stop");
+  assert.notEqual(await ask("owner db01"), node);
+  await inspect("maintenance", "phone");
+  await act("End maintenance");
+  await gone(".maintenance");
+
+  await visit("volumes/db01");
+  await act("Release");
+  await gone(".footnote", "Kept on");
+}
+
+async function usePhone() {
+  await page.setViewportSize(phone);
+  await press("Menu *\\d*");
+  await find("nav a", "Volumes").press("Enter");
+  await page.locator("nav").waitFor({ state: "hidden" });
+  await see("h1", "Volumes");
+  const row = (await find("tbody tr", "db01").boundingBox()) ?? assert.fail("no volume");
+  assert(row.y < 320 && row.height < 90, JSON.stringify(row));
+  await press("Filters");
+  await choose("Durability", "standard");
+  await see(".chosen", "Standard (2)");
+  await page.setViewportSize(desktop);
+}
+
 async function maintain() {
   await visit("volumes/scratch");
-  await press("Change policy");
-  await page.getByLabel("Complete flushes at").selectOption("object");
+  await press("Change durability");
+  await page.getByLabel("Offsite").check();
   await submit();
+  await see("dd", /^Offsite/);
+  assert.doesNotMatch(await page.innerText("main"), /epoch|LSN|watermark|contract|destage/i);
+  await unfold("Details");
+  await see(".pipeline li", "Quorumack");
   await see(".pipeline li", "Objectflush");
+  await see("dt", "Epoch");
   await press("Delete");
   await fill({ "Type scratch to confirm": "db01" });
   assert(await find("dialog button", "Delete").isDisabled());
@@ -291,8 +357,12 @@ async function loseConnectionAsViewer() {
   await fill({ "API token": await ask("isergate token create oncall --role viewer") });
   await inspect("login", "dark");
   await press("Log in");
-  await see(".verdict", "All contracts are met");
-  assert.equal(await page.locator("main button").count(), 0);
+  await see(".verdict", "The site is healthy");
+  for (const route of ["nodes", "hosts", "volumes/db01", "overview"]) {
+    await visit(route);
+    assert.deepEqual(await page.locator("main button").allInnerTexts(), [], route);
+  }
+  await page.getByRole("img", { name: /^IOPS, last hour, peak \d/ }).waitFor();
   expectErrors(/net::ERR_/);
   await ask("kill-watched");
   await see(".notice", "Stale data");
@@ -314,7 +384,10 @@ await run([
   useImage,
   useSnapshots,
   observe,
+  usePhone,
   surviveFaults,
+  replaceNode,
+  moveAndMaintain,
   maintain,
   addAndRemoveNode,
   loseConnectionAsViewer,

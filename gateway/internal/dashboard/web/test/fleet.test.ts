@@ -1,16 +1,20 @@
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import test from "node:test";
+import { availability } from "../src/availability";
 import { runBatch } from "../src/batch";
 import {
   choices,
   filterVolumes,
   labelsOf,
   parseLabels,
+  replacementProgress,
   sorted,
   unknownLosses,
   volumeKeys,
 } from "../src/fleet";
-import type { Overview, Standby } from "../src/types";
+import { hostOf, replacementCommands } from "../src/shell";
+import type { Overview, Standby, VolumeSummary } from "../src/types";
 
 const fleet = {
   member: true,
@@ -21,10 +25,11 @@ const fleet = {
   problems: [{ id: "weak_policy", volumes: ["vm7", "vm8"] }],
   volumes: Array.from({ length: 1000 }, (_, i) => ({
     name: `vm${i}`,
+    state: "available",
     owner: `n${i % 2}`,
     policy: { ack: i < 10 ? "local" : "quorum", flush: "quorum" },
     labels: { team: `t${i % 4}`, serial: `s${i}` },
-    mappings: i < 900 ? [{ target: `iqn.2026-11.com.example:host${i % 100}` }] : [],
+    mappings: i < 900 ? [{ target: `iqn.2026-11.com.example:t${i % 100}`, host_name: `host${i % 100}` }] : [],
     lacks: i % 10 ? undefined : ["history", "mirror", i % 100 ? "schedule" : "snapshot"],
     load: i % 100 ? undefined : { read_iops: i, write_iops: 1 },
     health: { severity: i === 8 ? "critical" : i === 7 ? "notice" : "ok" },
@@ -35,9 +40,11 @@ test("filters match whole values and combine", () => {
   const found = (query: string) => filterVolumes(fleet, new URLSearchParams(query)).length;
   assert.equal(found(""), 1000);
   assert.equal(found("owner=n1"), 500);
-  assert.equal(found("target=iqn.2026-11.com.example:host1"), 9, "host1 is not host10");
-  assert.equal(found("target=Not mapped"), 100);
-  assert.equal(found("policy=local / quorum"), 10);
+  assert.equal(found("host=host1"), 9, "host1 is not host10");
+  assert.equal(found("host=Not attached"), 100);
+  assert.equal(found("durability=custom"), 10);
+  assert.equal(found("durability=standard"), 990);
+  assert.equal(found("q=example:t99"), 9);
   assert.equal(found("label=team=t1&owner=n1"), 250);
   assert.equal(found("label=team=t1&owner=n0"), 0);
   assert.equal(found("problem=weak_policy"), 2);
@@ -103,4 +110,50 @@ test("a standby's loss is unknown for unreported and unlisted volumes", () => {
 test("after a handover, the loss is unknown for failing, unread and unlisted volumes", () => {
   const volumes = ["current", "warming", "catching_up", "failing"].map((state) => ({ state }));
   assert.equal(unknownLosses({ handed_over: true, total_volumes: 5, volumes } as Standby), 3);
+});
+
+test("a volume's availability is apart from its nodes' problems", () => {
+  function status(severity: string, code?: string, fields = {}) {
+    const volume = {
+      state: "available",
+      replicas: 3,
+      replicas_in_sync: 2,
+      health: { severity, code, title: code },
+    };
+    return Object.values(availability({ ...volume, ...fields } as VolumeSummary))
+      .filter(Boolean)
+      .join("; ");
+  }
+  assert.equal(status("ok", undefined, { replicas_in_sync: 3 }), "Online; ok");
+  assert.equal(status("critical", "node_down"), "Online, 2 of 3 copies; warning");
+  assert.equal(status("notice", "node_down"), "Online, 2 of 3 copies; notice");
+  assert.equal(status("critical", "writes_lost"), "Online, 2 of 3 copies; critical; writes_lost");
+  assert.equal(status("warning", "too_few_copies", { replicas: 2 }), "Online; warning; too_few_copies");
+  assert.equal(status("critical", "node_down", { stale: true }), "Not reporting; critical; node_down");
+  assert.equal(status("critical", "no_quorum", { state: "standby" }), "Offline; critical; no_quorum");
+  assert.equal(status("ok", undefined, { state: "importing" }), "Importing");
+});
+
+test("a replacement is complete only with the new node's vote and copies", () => {
+  const site = (ids: string, replicas: number, inSync: number, voters = ids) =>
+    ({
+      nodes: [...ids].map((id) => ({ id, condition: "up", voter: voters.includes(id) })),
+      volumes: [{ uuid: "v", replicas, replicas_in_sync: inSync }],
+    }) as Overview;
+  const progress = (now: Overview) => replacementProgress(site("abc", 3, 2), now, "c");
+  assert.deepEqual(progress(site("ab", 2, 2)), { joined: false, whole: 0, volumes: 1, complete: false });
+  assert.deepEqual(progress(site("abd", 2, 2)), { joined: true, whole: 0, volumes: 1, complete: false });
+  assert.equal(progress(site("abc", 3, 3)).complete, false, "the old node has returned");
+  assert.equal(progress(site("abd", 3, 3, "ab")).complete, false);
+  assert.equal(progress(site("abd", 3, 3)).complete, true);
+});
+
+test("a shell takes each name in the replacement's commands as one word", () => {
+  const name = `it's "a" $HOME; * \\ (b)`;
+  const programs = `ssh() { echo "$1"; }; isergate() { cat; printf '%s\\n' "$@"; }\n`;
+  const [join] = replacementCommands(name, "me@gw 1", "").split("\n");
+  const words = execFileSync("sh", ["-c", programs + join], { encoding: "utf8" }).split("\n");
+  assert.deepEqual(words, ["me@gw 1", "init", "--join", "-", "--replace", name, "--address", "", ""]);
+  assert.throws(() => replacementCommands("gw3", "-v", "gw3"), /invalid SSH login/);
+  assert.deepEqual(["10.0.0.1:3262", "[fd00::1]:3262"].map(hostOf), ["10.0.0.1", "fd00::1"]);
 });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { gunzipSync } from "node:zlib";
-import type { Snapshot, Volume } from "../src/types";
+import type { Session, Snapshot, Volume } from "../src/types";
 import {
   act,
   actOn,
@@ -17,12 +17,14 @@ import {
   markup,
   page,
   press,
+  pressIn,
   run,
   screenshots,
   see,
   start,
   submit,
   tab,
+  unfold,
   visit,
 } from "./browser";
 
@@ -67,7 +69,10 @@ async function changeVolume() {
   await gone("dd", "old=1");
   await act("Pin");
   await act("Protect");
-  await act("Change policy", { "Recovery point in seconds": "180" });
+  await press("Change durability");
+  await unfold("More options");
+  await fill({ "Recovery point in seconds": "180" });
+  await submit();
   await see("dd", "3 min");
   const v = await api<Volume>("volumes/web1");
   assert.deepEqual([v.labels, v.cache?.mode, v.protected], [{ team: "web", note: markup }, "pinned", true]);
@@ -90,6 +95,88 @@ async function changeVolume() {
   if (screenshots) await inspect("jobs-volume");
   await act("Clear reservations", { "Type web1 to confirm": "web1" });
   await gone("td", "Holder");
+}
+
+/** Volume past has 256 written blocks at its snapshot step0, and 261 now. */
+async function revertAndUndo(disk: string) {
+  const loggedOut = async () => {
+    while ((await api<Session[]>("sessions")).some((s) => s.target === disk)) await page.waitForTimeout(100);
+  };
+  const taken = new Date((await api<Snapshot>("volumes/past/snapshots/step0")).created);
+  const local = new Date(taken.getTime() - taken.getTimezoneOffset() * 60_000).toISOString();
+  await act("Protect");
+  await ask(`hold ${disk}`);
+  await press("Revert");
+  await fill({ Time: local.slice(0, 19).replace(/:00$/, "") });
+  expectErrors(refusals);
+  await start();
+  await see("dialog [role=alert]", "in use by host");
+  await inspect("revert", "phone");
+  await ask("let-go");
+  await loggedOut();
+  await start();
+  await see("dialog [role=alert]", "now has its content of");
+  expectErrors();
+  await close();
+  assert.equal(await ask(`written-blocks ${disk}`), "256");
+  await loggedOut();
+  await act("Undo");
+  assert.equal(await ask(`written-blocks ${disk}`), "261");
+  await act("Unprotect");
+}
+
+async function serveHost() {
+  const initiator = "iqn.2026-11.com.example:app";
+  await visit("volumes");
+  await press("Create volume");
+  await fill({ Name: "data", Size: "1" });
+  await choose("Host", "New host…");
+  await fill({ "Host name": "app1", "Initiator name": initiator });
+  await page.getByLabel("Fast").check();
+  await unfold("More options");
+  await fill({ Labels: "team=app" });
+  await start();
+  await see("dialog [role=alert]", "data is attached to app1");
+  const script = await find("dialog pre", "iscsiadm").innerText();
+  const login = [/^target=/, /auth\.username /, /auth\.password /].map(
+    (key) => script.match(new RegExp(`${key.source}'?([^'\\n]+)`, "m"))?.[1] ?? assert.fail(script),
+  );
+  const disks = () => ask(`disks ${initiator} ${login.join(" ")}`);
+  assert.equal(await disks(), "1");
+  await inspect("attached");
+  await choose("Kind of host", "esxi");
+  await see("dialog pre", "esxcli");
+  await close();
+  await see("tr", /data.*Online.*app1.*Fast/);
+  const v = await api<Volume>("volumes/data");
+  assert.deepEqual([v.policy.ack, v.policy.flush, v.labels], ["memory", "local", { team: "app" }]);
+
+  await visit("hosts");
+  await actOn("app1", "Rename", { Name: "app2" });
+  await see("tr", /app2.*data/);
+  await act("Add host", { Name: "spare", "Initiator name": `${initiator}-spare` });
+  await see("tr", /spare.*Not connected/);
+  await inspect("hosts");
+  await actOn("spare", "Remove");
+  await gone("td", "spare");
+
+  await ask("isergate volume create logs --size 1MiB");
+  await visit("volumes/logs");
+  await press("Attach");
+  await choose("Host", "app2");
+  await start();
+  await see("dialog pre", /await '?logs/);
+  await close();
+  assert.equal(await disks(), "2");
+  await pressIn("Hosts", "Connect");
+  await see("dialog pre", /await '?logs/);
+  await close();
+  await actOn("app2", "Detach", { "Type logs to confirm": "logs" });
+  await see(".empty", "Not attached");
+  assert.equal(await disks(), "1");
+  await visit("overview");
+  await ask("isergate volume detach data app2");
+  for (const name of ["data", "logs"]) await ask(`isergate volume delete ${name} --purge`);
 }
 
 async function restoreToATime() {
@@ -118,6 +205,7 @@ async function restoreToATime() {
   await page.getByRole("img", { name: "Snapshot step1" }).waitFor();
   await inspect("history");
   assert.match((await api<Volume>("volumes/past-copy")).origin?.snapshot ?? "", /^at:/);
+  await revertAndUndo(disk);
   await visit("volumes/web1");
   await ask(`isergate target delete ${disk}`);
   for (const name of ["past-copy", "past"]) await ask(`isergate volume delete ${name} --purge`);
@@ -184,16 +272,17 @@ async function actOnMany() {
   await see("th[aria-sort=descending]", "Name");
   assert.deepEqual(await page.locator("tbody .name").allInnerTexts(), ["web10", "web2", "web1"]);
 
-  async function forAll(button: string, fields = {}, choices: Record<string, string> = {}) {
+  async function forAll(button: string, fields = {}, choices: Record<string, string> = {}, radio = "") {
     await page.getByLabel("Select all").check();
     await press(button);
     await fill(fields);
     for (const [label, value] of Object.entries(choices)) await choose(label, value);
+    if (radio) await page.getByLabel(radio).check();
     await start();
     await see("dialog [role=status]", /^3 done$/);
     await close();
   }
-  await forAll("Change policy", {}, { "Complete flushes at": "object" });
+  await forAll("Change durability", {}, {}, "Offsite");
   await forAll("Change labels", { "Labels to set": "tier=1", "Keys to remove": "team" });
   await forAll("Set limits", { "Maximum IOPS": "500" });
   await forAll("Snapshot", { Name: "all" });
@@ -310,6 +399,7 @@ await run([
   rotateCHAP,
   actOnMany,
   restore,
+  serveHost,
   useTrash,
   administer,
   createCluster,

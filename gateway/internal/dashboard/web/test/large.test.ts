@@ -20,7 +20,7 @@ import {
   visit,
 } from "./browser";
 
-page.setDefaultTimeout(150_000); // cost advice needs a minute of observation
+page.setDefaultTimeout(150_000); // cost estimates need a minute of observation
 const total = Number(await ask("volumes"));
 const all = total.toLocaleString("en");
 const names = () => page.locator("main tbody .name").allInnerTexts();
@@ -34,7 +34,7 @@ async function tour(state: string, ...routes: string[]) {
 
 async function findTheBusiest() {
   await page.goto(await ask("isergate dashboard"));
-  await see(".tile", `Contracts met${all} of ${all}`);
+  await see(".tile", `Volumes online${all} of ${all}`);
   await page.locator("main tbody .name").nth(4).waitFor();
   await tour("healthy", "overview");
   await visit("volumes");
@@ -73,7 +73,7 @@ async function labelAll() {
   await see(".chosen", `backup=nightly (${all})`);
   await visit("cost");
   await see(".pager", `of ${all}`);
-  await find("summary", "recovery-point").press("Enter");
+  await see("main", "Advice on rates needs an hour");
   await inspect(`${total}-cost`);
   await tour("healthy", "targets");
 }
@@ -107,8 +107,10 @@ async function surviveFaults() {
   await visit("overview");
   await ask("kill-node");
   await see("[data-code=node_down]", "gw3");
-  await see(".tile", `Contracts met${all} of ${all}`);
-  await tour("node-down", "overview", "nodes", "events");
+  await see(".tile", `Volumes online${all} of ${all}`);
+  await visit("volumes");
+  await see("td", "Online, 2 of 3 copies");
+  await tour("node-down", "overview", "nodes", "volumes", "volumes/vm-001", "hosts", "events");
   await visit("overview");
   await ask("stop-s3");
   await see("[data-code=bucket_unreachable]");

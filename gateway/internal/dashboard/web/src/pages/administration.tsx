@@ -4,7 +4,19 @@ import { Action, Field, isAdmin, Select, SizeField, sizeOf, type Progress, type 
 import { bytes, count, date } from "../format";
 import { usePoll } from "../live";
 import type { AccessToken, Keys, Upgrade } from "../types";
-import { Card, Empty, Facts, Heading, Loaded, NodeName, Notice, ShownOnce, Status, Table } from "../ui";
+import {
+  Card,
+  Details,
+  Empty,
+  Facts,
+  Heading,
+  Loaded,
+  NodeName,
+  Notice,
+  ShownOnce,
+  Status,
+  Table,
+} from "../ui";
 
 function CreateToken() {
   async function submit(value: Values, { show }: Progress) {
@@ -169,21 +181,29 @@ function FormatLevel() {
     <Card title="Upgrade" actions={upgrade.data?.finalized === false && finalize}>
       <Loaded from={upgrade}>
         {(u) => (
-          <Facts
-            of={{
-              Status: u.finalized ? (
-                <Status tone="ok" title="Finalized" />
-              ) : (
-                <Status tone="info" title={u.ready ? "Ready to finalize" : "Some nodes are not upgraded"} />
-              ),
-              "Format level": u.level,
-              "Nodes support": u.nodes.map((n) => (
-                <div key={n.id}>
-                  <NodeName id={n.id} />: level {n.supported}
-                </div>
-              )),
-            }}
-          />
+          <>
+            <Facts
+              of={{
+                Status: u.finalized ? (
+                  <Status tone="ok" title="Finalized" />
+                ) : (
+                  <Status tone="info" title={u.ready ? "Ready to finalize" : "Some nodes are not upgraded"} />
+                ),
+              }}
+            />
+            <Details>
+              <Facts
+                of={{
+                  "Format level": u.level,
+                  "Nodes support": u.nodes.map((n) => (
+                    <div key={n.id}>
+                      <NodeName id={n.id} />: level {n.supported}
+                    </div>
+                  )),
+                }}
+              />
+            </Details>
+          </>
         )}
       </Loaded>
     </Card>

@@ -2,12 +2,12 @@ import { useState } from "preact/hooks";
 import { url } from "../api";
 import { usePoll } from "../live";
 import type { Target } from "../types";
-import { Card, Copy, Heading, Loaded } from "../ui";
+import { Card, Copy, Heading, Loaded, Script } from "../ui";
 
-const kinds = {
+export const clientKinds = {
   linux: "Linux (TCP)",
   "linux-iser": "Linux (iSER)",
-  multipath: "Multipath",
+  multipath: "Linux (multipath)",
   qemu: "QEMU",
   libvirt: "libvirt",
   esxi: "ESXi",
@@ -38,7 +38,7 @@ export function ConnectPage({ target }: { target: string }) {
         )}
       </Heading>
       <div class="inline" role="group" aria-label="Client">
-        {Object.entries(kinds).map(([id, label]) => (
+        {Object.entries(clientKinds).map(([id, label]) => (
           <button
             key={id}
             class={id === kind ? "primary" : ""}
@@ -50,15 +50,7 @@ export function ConnectPage({ target }: { target: string }) {
         ))}
       </div>
       <Card title={target} actions={commands.data && <Copy text={commands.data.text} />}>
-        <Loaded from={commands}>
-          {({ text }) => (
-            <pre>
-              {text
-                .split(/^/m)
-                .map((line) => (line.startsWith("#") ? <span class="comment">{line}</span> : line))}
-            </pre>
-          )}
-        </Loaded>
+        <Loaded from={commands}>{({ text }) => <Script text={text} />}</Loaded>
       </Card>
     </>
   );

@@ -1,10 +1,12 @@
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
+import { isOnline, lacksCopies } from "../availability";
 import { Coverage } from "../coverage";
 import { FirstSteps } from "../firststeps";
 import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
 import { bytes, clock, compact, count, duration, number, words } from "../format";
 import { SiteMirrors } from "../mirrors";
+import { RecentLoad } from "../performance";
 import { Problems, toneOf, Verdict } from "../problems";
 import { Silence, Silences } from "../silences";
 import { standbyRole, StandbySite } from "../standby";
@@ -21,7 +23,10 @@ function Tiles({ overview: o }: { overview: Overview }) {
   }
   const known = o.volumes.filter((v) => !v.stale);
   const missing = o.volumes.length - known.length;
+  const online = o.volumes.filter(isOnline);
+  const short = online.filter(lacksCopies).length;
   const down = o.nodes.filter((n) => n.condition === "down" || n.condition === "unknown");
+  const maintained = o.nodes.filter((n) => n.maintenance_until);
   const fullIn = Math.min(...known.map((v) => v.full_in_seconds ?? Infinity));
   const first = known.find((v) => v.full_in_seconds === fullIn);
   const bucket = o.buckets.find((b) => b.error || b.full_since) ?? o.buckets.find((b) => b.configured);
@@ -31,9 +36,9 @@ function Tiles({ overview: o }: { overview: Overview }) {
   return (
     <div class="tiles">
       <Tile
-        label="Contracts met"
-        value={`${number(known.filter((v) => v.contract_met).length)} of ${number(o.volumes.length)}`}
-        note="Volumes that meet their policy"
+        label="Volumes online"
+        value={`${number(online.length)} of ${number(o.volumes.length)}`}
+        note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
         tone={tone("contract_unmet", "volume_not_served", "no_quorum")}
       />
       <Tile
@@ -43,7 +48,9 @@ function Tiles({ overview: o }: { overview: Overview }) {
           down.length
             ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
             : o.member
-              ? `Leader: ${nodeName(o, o.nodes.find((n) => n.leader)?.id)}`
+              ? maintained.length
+                ? `In maintenance: ${maintained.map((n) => n.name).join(", ")}`
+                : "All in contact"
               : "Standalone"
         }
         tone={tone("node_down", "no_quorum")}
@@ -64,6 +71,7 @@ function Tiles({ overview: o }: { overview: Overview }) {
         tone={first && tone("uploads_behind", "bucket_unreachable", "bucket_full")}
         {...(!first && unknown)}
       />
+      <RecentLoad />
       <Tile
         label="IOPS"
         value={compact(sum(known, (v) => iops(v.load)))}

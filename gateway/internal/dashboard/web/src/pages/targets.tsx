@@ -43,7 +43,8 @@ export function Initiators({ targets }: { targets: string[] }) {
               columns={{
                 Initiator: (s) => (
                   <>
-                    {s.initiator}
+                    {s.host_name ?? s.initiator}
+                    {s.host_name && <small>{s.initiator}</small>}
                     <small>{s.alias}</small>
                   </>
                 ),
@@ -69,7 +70,7 @@ export function Initiators({ targets }: { targets: string[] }) {
 
 const TargetCard = ({ target: t }: { target: Target }) => (
   <Card
-    title={t.name}
+    title={t.host ? `Host ${t.host_name ?? t.host}` : t.name}
     actions={
       <>
         {t.open && <Badge tone="warning">Open to all</Badge>}
@@ -127,6 +128,7 @@ const TargetCard = ({ target: t }: { target: Target }) => (
         />
       </div>
     </div>
+    {t.host && <p class="footnote">Target {t.name}</p>}
   </Card>
 );
 
@@ -134,7 +136,7 @@ export function TargetsPage({ overview }: { overview: Overview }) {
   const targets = usePoll<Target[]>("v1/targets");
   const [query, setQuery] = useState("");
   const matching = (targets.data ?? []).filter((t) =>
-    contains([t.name, ...t.luns.map((l) => l.volume), ...t.acls.map((a) => a.initiator)], query),
+    contains([t.name, t.host_name, ...t.luns.map((l) => l.volume), ...t.acls.map((a) => a.initiator)], query),
   );
   const [shown, pager] = usePages(matching, 10, query);
   return (

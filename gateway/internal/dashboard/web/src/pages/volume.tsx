@@ -1,116 +1,71 @@
-import { useContext } from "preact/hooks";
-import { Unmap, VolumeActions } from "../actions";
+import { MapDisk, Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
-import { labelsOf } from "../fleet";
-import { bytes, count, duration, number, readableURLs, sentence, timestamp } from "../format";
+import { ConnectHost, Detach } from "../attach";
+import { hostOfMapping, labelsOf } from "../fleet";
+import { bytes, readableURLs, sentence, timestamp } from "../format";
 import { VolumeHistory } from "../history";
 import { ChangeLabels, ClearReservations, Pin } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
 import { VolumeMirrors } from "../mirrors";
 import { Performance } from "../performance";
+import { Copies } from "../placement";
+import { Durability } from "../policy";
 import { Problems, VolumeStatus } from "../problems";
+import { UndoRevert } from "../revert";
 import { Schedules } from "../schedules";
 import { Snapshots } from "../snapshots";
-import type { Overview, Volume } from "../types";
-import { Badge, Card, Facts, Heading, Loaded, NodeName, Notice, Stale, Status, Table, Usage } from "../ui";
+import type { Mapping, Overview, Volume } from "../types";
+import { Badge, Card, Facts, Heading, Loaded, Notice, Table } from "../ui";
+import { Internals } from "./internals";
 import { VolumeRecovery } from "./recovery";
 import { Storage } from "./storage";
 import { ConnectLink, Initiators } from "./targets";
 
-const stages = [
-  ["acked", "memory", "Acknowledged", "Confirmed to the initiator"],
-  ["local", "local", "Local", "In the owner's journal"],
-  ["quorum", "quorum", "Quorum", "On a majority of replicas"],
-  ["object", "object", "Object", "In the bucket"],
-] as const;
+const MappingActions = ({ volume: v, mapping: m }: { volume: Volume; mapping: Mapping }) => (
+  <div class="actions">
+    {m.host ? <ConnectHost host={hostOfMapping(m)} /> : <ConnectLink target={m.target} />}
+    {m.host ? <Detach volume={v} mapping={m} /> : <Unmap {...m} volume={v.name} />}
+  </div>
+);
 
-function Pipeline({ volume: v, member }: { volume: Volume; member: boolean }) {
-  const stale = useContext(Stale);
-  return (
-    <Card
-      title="Write pipeline"
-      actions={
-        v.survives && (
-          <p>
-            Survives now: <b>{stale ? "unknown" : v.survives.text}</b>
-          </p>
-        )
-      }
-    >
-      <ol class="pipeline">
-        {stages
-          .filter(([mark]) => member || mark !== "quorum")
-          .map(([mark, level, title, place]) => {
-            const { lsn } = v.watermarks[mark];
-            const behind = v.watermarks.acked.lsn - lsn;
-            return (
-              <li key={mark} class={stale ? "neutral" : behind > 0 ? "behind" : "ok"}>
-                <div class="inline">
-                  <h3>{title}</h3>
-                  {v.policy.ack === level && <Badge>ack</Badge>}
-                  {v.policy.flush === level && <Badge>flush</Badge>}
-                </div>
-                <small>{place}</small>
-                <strong>
-                  {stale ? "Unknown" : behind > 0 ? `${count(behind, "write")} behind` : "Up to date"}
-                </strong>
-                <small>Sequence number {number(lsn)}</small>
-              </li>
-            );
-          })}
-      </ol>
-      <p class="footnote">{v.contract}</p>
-    </Card>
-  );
-}
+const Hosts = ({ volume: v }: { volume: Volume }) => (
+  <Card title="Hosts">
+    <Table
+      rows={v.mappings}
+      size={5}
+      id={(m) => `${m.target}/${m.lun}`}
+      empty="Not attached to a host."
+      columns={{
+        Name: (m) => (
+          <>
+            {m.host ? hostOfMapping(m) : `Hosts of ${m.target}`}
+            <small>{m.read_only ? "Read-only" : "Read and write"}</small>
+          </>
+        ),
+        Actions: (m) => <MappingActions volume={v} mapping={m} />,
+      }}
+    />
+  </Card>
+);
 
-function Summary({ volume: v, member }: { volume: Volume; member: boolean }) {
+function Summary({ volume: v, overview: o }: { volume: Volume; overview: Overview }) {
   return (
     <>
-      <Pipeline volume={v} member={member} />
       <div class="columns">
+        <Hosts volume={v} />
+        <Durability volume={v} overview={o} />
+        {o.member && <Copies volume={v} overview={o} />}
         <Card title="Space" actions={<Pin volume={v} />}>
           <Facts
             of={{
               Size: bytes(v.size_bytes),
-              "Dirty data": (
-                <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} warn={v.writers_slowed} />
-              ),
-              "Recovery point": v.recovery_point && (
-                <>
-                  {duration(v.recovery_point.seconds)}{" "}
-                  {v.recovery_point.missed_since && (
-                    <Badge tone="warning">Missed since {timestamp(v.recovery_point.missed_since)}</Badge>
-                  )}
-                  {v.recovery_point.misses > 0 && (
-                    <small>Missed {count(v.recovery_point.misses, "time")}</small>
-                  )}
-                </>
-              ),
               "In the read cache": bytes(v.cache?.resident_bytes ?? 0),
               Pinned: v.cache?.pin_error ?? (v.cache?.mode === "pinned" ? "Yes" : "No"),
             }}
           />
         </Card>
         <Storage volume={v} />
-        <Card title="Replicas">
-          <Table
-            rows={v.replicas ?? []}
-            empty="A standalone node has no replicas."
-            columns={{
-              Node: (r) => <NodeName id={r.node} />,
-              Role: (r) => (r.node === v.owner ? "Owner" : "Replica"),
-              Status: (r) =>
-                r.in_sync ? (
-                  <Status tone="ok" title="In sync" />
-                ) : (
-                  <Status tone="warning" title="Out of sync" />
-                ),
-              Sequence: (r) => number(r.lsn),
-            }}
-          />
-        </Card>
         <Card title="Identity" actions={<ChangeLabels volume={v} />}>
           <Facts
             of={{
@@ -123,6 +78,7 @@ function Summary({ volume: v, member }: { volume: Volume; member: boolean }) {
         </Card>
         <Limits volume={v} />
       </div>
+      <Internals volume={v} member={o.member} />
     </>
   );
 }
@@ -131,21 +87,21 @@ function Access({ volume: v }: { volume: Volume }) {
   return (
     <>
       {" "}
-      <Card title="Mappings">
+      <Card title="Mappings" actions={!v.trash && <MapDisk name={v.name} />}>
         <Table
           rows={v.mappings}
           id={(m) => `${m.target}/${m.lun}`}
-          empty="Not mapped. Map the volume to a target so that initiators can use it."
+          empty="Not mapped. Attach the volume to a host, or map it to a target of your own."
           columns={{
-            Target: (m) => m.target,
+            Target: (m) => (
+              <>
+                {m.host && <div>{hostOfMapping(m)}</div>}
+                {m.host ? <small>{m.target}</small> : m.target}
+              </>
+            ),
             LUN: (m) => m.lun,
             Access: (m) => (m.read_only ? "Read-only" : "Read and write"),
-            Actions: (m) => (
-              <div class="actions">
-                <ConnectLink target={m.target} />
-                <Unmap {...m} volume={v.name} />
-              </div>
-            ),
+            Actions: (m) => <MappingActions volume={v} mapping={m} />,
           }}
         />
       </Card>
@@ -223,6 +179,7 @@ export function VolumePage({
         {volume.data && <VolumeActions volume={volume.data} overview={o} />}
       </Heading>
       <Problems overview={o} volume={name} />
+      {volume.data?.snapshots.count && !trash ? <UndoRevert volume={volume.data} now={o.time} /> : null}
       {trash && (
         <Notice tone="info">
           Volume {trash.name} was deleted. It will be purged on {timestamp(trash.purge_at)} or later.
@@ -242,7 +199,7 @@ export function VolumePage({
         <Loaded from={{ ...volume, error }}>
           {(v) => (
             <>
-              {tab === "summary" && <Summary volume={v} member={o.member} />}
+              {tab === "summary" && <Summary volume={v} overview={o} />}
               {tab === "protection" && <Protection volume={v} />}
               {tab === "access" && <Access volume={v} />}
             </>

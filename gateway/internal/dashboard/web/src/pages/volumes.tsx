@@ -3,17 +3,18 @@ import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
 import { CreateVolume } from "../actions";
 import { BulkActions, useSelection } from "../bulk";
+import { presetOf } from "../durability";
 import {
   choices,
   facetsOf,
   filterVolumes,
+  hostsOf,
   iops,
   labelsOf,
   nodeName,
   policyOf,
   sorted,
   sum,
-  targetsOf,
   throughput,
   volumeKeys,
   type Facet,
@@ -30,11 +31,14 @@ import { Card, Heading, Icon, Table, VolumeLink, type Sorting } from "../ui";
 const reported = (cell: (v: VolumeSummary) => Children) => (v: VolumeSummary) =>
   (!v.stale && cell(v)) || <span class="muted">–</span>;
 
-function Targets({ volume }: { volume: VolumeSummary }) {
-  const [first, ...others] = targetsOf(volume);
+function Hosts({ volume }: { volume: VolumeSummary }) {
+  const [first, ...others] = hostsOf(volume);
   if (!first) return <span class="muted">–</span>;
   return (
-    <span class="clipped" title={[first, ...others].join("\n")}>
+    <span
+      class={volume.mappings[0]?.host ? "clipped" : "clipped muted"}
+      title={[first, ...others].join("\n")}
+    >
       {first.slice(first.indexOf(":") + 1)}
       {others.length > 0 && ` +${others.length}`}
     </span>
@@ -70,7 +74,7 @@ export const VolumeTable = ({
           ? empty
           : standbyRole(o) === "following"
             ? "This standby serves no volumes. The overview lists those that it follows."
-            : "No volumes yet. Create one, then map it to a target."
+            : "No volumes yet. Create one for a host."
       }
       sorting={sorting}
       view={view}
@@ -93,12 +97,16 @@ export const VolumeTable = ({
           </div>
         ),
         Status: (v) => <VolumeStatus volume={v} />,
-        Survives: (v) => (
-          <>
-            {v.survives?.text ?? "unknown"}
-            <small>{policyOf(v)}</small>
-          </>
-        ),
+        Host: (v) => <Hosts volume={v} />,
+        Durability: (v) => {
+          const preset = presetOf(v.policy, o.member);
+          return (
+            <>
+              {sentence(preset)}
+              {preset === "custom" && <small>{policyOf(v)}</small>}
+            </>
+          );
+        },
         Lacks: !!showCoverage && ((v) => v.lacks?.join(", ")),
         IOPS: !showCoverage && reported((v) => v.load && compact(iops(v.load))),
         Throughput: !showCoverage && reported((v) => v.load && `${bytes(throughput(v.load))}/s`),
@@ -115,7 +123,6 @@ export const VolumeTable = ({
             ),
         ),
         Owner: o.member && ((v) => <span class="clipped">{nodeName(o, v.owner)}</span>),
-        Target: (v) => <Targets volume={v} />,
       }}
     />
   </div>
@@ -152,6 +159,7 @@ function Filter({ name, facet, volumes, value, choose }: FilterProps) {
 
 export function VolumesPage({ overview: o, query }: { overview: Overview; query: string }) {
   const [view, setView] = useState(new URLSearchParams(query));
+  const [unfolded, unfold] = useState(false); // the filters, on a phone
   // The filters and the order are in the URL, so that a bookmark and the back button keep them.
   function show(next: URLSearchParams) {
     history.replaceState(null, "", next.size ? `#/volumes?${next}` : "#/volumes");
@@ -169,7 +177,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
   const volumes = sorted(filterVolumes(o, view), keys, order);
   const selection = useSelection(volumes);
   const firstOrder = (column: string) =>
-    ["Name", "Owner", "Target"].includes(column) ? column : `-${column}`;
+    ["Name", "Host", "Durability", "Owner"].includes(column) ? column : `-${column}`;
   const sorting = { order, columns: Object.keys(keys), firstOrder, set: choose("sort") };
   const showCoverage = view.has("coverage");
   const known = volumes.filter((v) => !v.stale);
@@ -184,7 +192,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
         <ImportImage />
         <CreateVolume overview={o} />
       </Heading>
-      <div class="filters" role="search">
+      <div class={unfolded ? "filters open" : "filters"} role="search">
         <input
           type="search"
           aria-label="Filter volumes"
@@ -192,6 +200,9 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           value={view.get("q") ?? ""}
           onInput={(e) => choose("q")(e.currentTarget.value)}
         />
+        <button class="phone" aria-expanded={unfolded} onClick={() => unfold(!unfolded)}>
+          Filters
+        </button>
         {Object.entries(facetsOf(o)).map(([name, facet]) => (
           <Filter
             key={name}
@@ -214,15 +225,18 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
             </option>
           ))}
         </select>
-        <button disabled={!view.size} onClick={() => show(new URLSearchParams())}>
+        <button class="reset" disabled={!view.size} onClick={() => show(new URLSearchParams())}>
           Reset
         </button>
       </div>
       <p class="muted totals">
         {volumes.length < o.volumes.length && `${number(volumes.length)} of `}
-        {count(o.volumes.length, "volume")} · {bytes(sum(volumes, (v) => v.size_bytes))} provisioned ·{" "}
-        {bytes(sum(known, (v) => v.stored_bytes))} stored · {compact(sum(known, (v) => iops(v.load)))} IOPS ·{" "}
-        {bytes(sum(known, (v) => throughput(v.load)))}/s
+        {count(o.volumes.length, "volume")} · {bytes(sum(volumes, (v) => v.size_bytes))} provisioned
+        <span class="wide">
+          {" "}
+          · {bytes(sum(known, (v) => v.stored_bytes))} stored · {compact(sum(known, (v) => iops(v.load)))}{" "}
+          IOPS · {bytes(sum(known, (v) => throughput(v.load)))}/s
+        </span>
         {known.length < volumes.length && ` · ${number(volumes.length - known.length)} not reporting`}
       </p>
       {showCoverage && <Schedules />}

@@ -1,0 +1,37 @@
+// Whether hosts can use a volume, apart from the problems of the nodes that hold it.
+import { sentence } from "./format";
+import type { VolumeSummary } from "./types";
+
+const states: Record<string, string> = {
+  available: "Online",
+  opening: "Starting",
+  standby: "Offline",
+  closed: "Offline",
+};
+
+export const isOnline = (v: VolumeSummary) => !v.stale && v.state === "available";
+export const lacksCopies = (v: VolumeSummary) => v.replicas_in_sync < v.replicas;
+
+export interface Availability {
+  title: string;
+  severity: string;
+  /** The volume's worst problem, unless the title already says what it means for the volume. */
+  problem?: string;
+}
+
+export function availability(v: VolumeSummary): Availability {
+  const { severity = "ok", code, title } = v.health ?? {};
+  const problem = code && title;
+  if (v.trashed) return { title: "In the trash", severity: code ? severity : "", problem };
+  if (v.stale) return { title: "Not reporting", severity: code ? severity : "", problem };
+  const state = states[v.state] ?? sentence(v.state);
+  const served = isOnline(v) || v.state === "degraded";
+  const short = served && lacksCopies(v);
+  const text = short ? `${state}, ${v.replicas_in_sync} of ${v.replicas} copies` : state;
+  if (!isOnline(v)) return { title: text, severity: code ? severity : "", problem };
+  if (!code) return { title: text, severity: short ? "notice" : "ok" };
+  // A node's failure is critical while any volume waits for it, but this one does not.
+  if (code === "node_down" || (code === "too_few_copies" && short))
+    return { title: text, severity: severity === "critical" ? "warning" : severity };
+  return { title: text, severity, problem };
+}

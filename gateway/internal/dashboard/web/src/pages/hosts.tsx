@@ -1,0 +1,114 @@
+import { useState } from "preact/hooks";
+import { RefusedLogins } from "../access";
+import { call, url } from "../api";
+import { ConnectHost, InitiatorField } from "../attach";
+import { Action, Field, mayChange, type Values } from "../form";
+import { count, number } from "../format";
+import { usePoll } from "../live";
+import type { Host, Overview } from "../types";
+import { Badge, Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
+
+const listedVolumes = 4;
+
+const nameHost = (value: Values, initiator: string, rename: boolean) =>
+  call("PUT", url`v1/hosts/${value("name").trim()}`, { initiator, rename });
+
+const AddHost = ({ overview: o }: { overview: Overview }) => (
+  <Action
+    label="Add host"
+    kind="primary"
+    submit={(value) => nameHost(value, value("initiator").trim(), false)}
+  >
+    <Field label="Name" name="name" required placeholder="web1" />
+    <InitiatorField suggestions={[...new Set(o.refused_logins.map((r) => r.initiator))]} />
+    <p>The host has no access until you attach a volume to it.</p>
+  </Action>
+);
+
+const HostActions = ({ host: h }: { host: Host }) => (
+  <div class="actions">
+    {h.volumes.length > 0 && <ConnectHost host={h.name ?? h.initiator} />}
+    <Action label={h.name ? "Rename" : "Set name"} submit={(value) => nameHost(value, h.initiator, true)}>
+      <Field
+        label="Name"
+        name="name"
+        required
+        defaultValue={h.name}
+        hint={`For ${h.initiator}. Its sessions continue.`}
+      />
+    </Action>
+    {h.name && !h.volumes.length && (
+      <Action
+        label="Remove"
+        title={`Remove ${h.name}`}
+        kind="danger"
+        submit={() => call("DELETE", url`v1/hosts/${h.name ?? ""}`)}
+      >
+        <p>Forget this name of {h.initiator}.</p>
+      </Action>
+    )}
+  </div>
+);
+
+function Disks({ host: h }: { host: Host }) {
+  const disks = h.volumes;
+  return (
+    <div class="inline">
+      {!disks.length && <span class="muted">None</span>}
+      {disks.slice(0, listedVolumes).map((disk) => (
+        <a key={disk} href={url`#/volumes/${disk.replace(/@.*/, "")}`}>
+          {disk}
+        </a>
+      ))}
+      {disks.length > listedVolumes && (
+        <a href={url`#/volumes?host=${h.name ?? h.initiator}`}>
+          and {number(disks.length - listedVolumes)} more
+        </a>
+      )}
+    </div>
+  );
+}
+
+export function HostsPage({ overview }: { overview: Overview }) {
+  const hosts = usePoll<Host[]>("v1/hosts");
+  const [query, setQuery] = useState("");
+  return (
+    <>
+      <Heading title="Hosts">
+        <Search label="Filter hosts" onInput={setQuery} />
+        <AddHost overview={overview} />
+      </Heading>
+      <RefusedLogins list={overview.refused_logins} />
+      <Card>
+        <Loaded from={hosts}>
+          {(all) => (
+            <Table
+              rows={all.filter((h) => contains([h.name, h.initiator, ...h.volumes], query))}
+              id={(h) => h.initiator}
+              view={query}
+              empty={
+                query ? "No host matches the filter." : "No hosts yet. Add one, then attach a volume to it."
+              }
+              columns={{
+                Name: (h) => (
+                  <>
+                    {h.name ? <b>{h.name}</b> : <span class="muted">No name</span>}
+                    <small>{h.initiator}</small>
+                  </>
+                ),
+                Status: (h) =>
+                  h.sessions ? (
+                    <Status tone="ok" title={`Connected, ${count(h.sessions, "session")}`} />
+                  ) : (
+                    <Badge>Not connected</Badge>
+                  ),
+                Volumes: (h) => <Disks host={h} />,
+                Actions: mayChange() && ((h) => <HostActions host={h} />),
+              }}
+            />
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
