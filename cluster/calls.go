@@ -78,6 +78,7 @@ func (m *Member) listen() (err error) {
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)
+	join.HandleFunc("POST /setup", m.handOut)
 	m.serve(joins, join)
 	return nil
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -45,6 +46,8 @@ type application struct {
 	// Releases up to 0.3.0 neither send nor read these.
 	Bucket  Bucket `json:"bucket,omitzero"`
 	Witness bool   `json:"witness,omitempty"`
+	// Releases up to 0.4.0 ignore this.
+	Replace string `json:"replace,omitempty"`
 }
 
 // admission is the answer.
@@ -58,9 +61,22 @@ type admission struct {
 
 // NewToken returns a token with which a node can join, as text. It is good for so long, for one node unless it is reusable. It is a secret.
 func (m *Member) NewToken(ctx context.Context, validity time.Duration, reusable bool) (string, error) {
-	c, err := credentials(&m.opt, m.identity())
+	t, record, err := m.newToken(validity)
 	if err != nil {
 		return "", err
+	}
+	record.Reusable = reusable
+	if err := m.Update(ctx, func(s *meta.State) error { meta.Put(&s.Tokens, new(*record)); return nil }); err != nil {
+		return "", err
+	}
+	return t.Text()
+}
+
+// newToken returns a token, and the record that makes it valid.
+func (m *Member) newToken(validity time.Duration) (*identity.Token, *meta.Token, error) {
+	c, err := credentials(&m.opt, m.identity())
+	if err != nil {
+		return nil, nil, err
 	}
 	var addresses []string
 	for _, p := range c.Peers {
@@ -68,14 +84,21 @@ func (m *Member) NewToken(ctx context.Context, validity time.Duration, reusable 
 	}
 	chain := c.Certificate.Certificate
 	t := identity.NewToken(identity.Fingerprint(chain[len(chain)-1]), addresses)
-	err = m.Update(ctx, func(s *meta.State) error {
-		meta.Put(&s.Tokens, &meta.Token{ID: t.ID, Hash: t.Hash(), Expires: time.Now().Add(validity).UTC(), Reusable: reusable})
-		return nil
-	})
-	if err != nil {
-		return "", err
+	return t, &meta.Token{ID: t.ID, Hash: t.Hash(), Expires: time.Now().Add(validity).UTC()}, nil
+}
+
+// validToken returns the record of a token that a node may use now. The node that has used it may repeat that.
+func validToken(s *meta.State, id uuid.UUID, secret identity.Secret, node uuid.UUID) (*meta.Token, error) {
+	if t := s.Token(id); t != nil && (&identity.Token{Secret: secret}).Matches(t.Hash) && !time.Now().After(t.Expires) {
+		if t.UsedBy == uuid.Nil || t.UsedBy == node || t.Reusable {
+			return t, nil
+		}
 	}
-	return t.Text()
+	return nil, refuseJoin("the token is unknown, used or expired: create a new one")
+}
+
+func refuseJoin(format string, args ...any) error {
+	return meta.Refusal("cluster: refused: "+fmt.Sprintf(format, args...), false)
 }
 
 // Join makes this node a member of the cluster that has issued the token. It may be called again until it succeeds, with the same token too. A node that was a member before, and
@@ -100,7 +123,7 @@ func Join(ctx context.Context, o Options, node uuid.UUID, token string) error {
 	if err := s.Close(); err != nil {
 		return err
 	}
-	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel(), Bucket: o.Bucket, Witness: o.Witness}
+	a := application{Token: t.ID, Secret: t.Secret, Node: id.Node, Server: server, Address: o.Advertise, Zone: o.Zone, Portals: o.Portals, Knows: meta.SupportedLevel(), Bucket: o.Bucket, Witness: o.Witness, Replace: o.Replace}
 	if certificate == nil {
 		key, err := x509.ParsePKCS8PrivateKey(id.Key)
 		if err != nil {
@@ -166,69 +189,63 @@ func (o *Options) applicant(node uuid.UUID) (*identity.Identity, *tls.Certificat
 
 // apply sends an application to one member.
 func apply(ctx context.Context, address, authority string, certificate *tls.Certificate, a *application) (*admission, error) {
+	var in admission
+	if err := askOpenly(ctx, address, "/join", authority, certificate, a, &in); err != nil {
+		return nil, err
+	} else if in.Group == uuid.Nil {
+		return nil, fmt.Errorf("cluster: %s: invalid response", address)
+	}
+	return &in, nil
+}
+
+// askOpenly sends a request of a machine that is not a member.
+func askOpenly(ctx context.Context, address, path, authority string, certificate *tls.Certificate, request, answer any) error {
 	client := http.Client{Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return link.DialOpen(ctx, address, joinProtocol, authority, certificate)
 		},
 	}}
-	body, err := json.Marshal(a)
+	body, err := json.Marshal(request)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://cluster/join", bytes.NewReader(body))
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://cluster"+path, bytes.NewReader(body))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	response, err := client.Do(r)
 	if err != nil {
-		return nil, err
+		return cmp.Or(errors.Unwrap(err), err) // without the URL, which names no host
 	}
 	defer response.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(response.Body, 16<<20))
 	switch {
 	case err != nil:
-		return nil, err
+		return err
 	case response.StatusCode == http.StatusForbidden:
-		return nil, meta.Refusal(string(bytes.TrimSpace(text)), false)
+		return meta.Refusal(string(bytes.TrimSpace(text)), false)
+	case response.StatusCode == http.StatusNotFound:
+		return refuseJoin("the node at %s runs an older release: upgrade it first", address)
 	case response.StatusCode != http.StatusOK:
-		return nil, fmt.Errorf("cluster: %s: %.200s", response.Status, text)
+		return fmt.Errorf("cluster: %s: %.200s", response.Status, text)
 	}
-	var in admission
-	if err := json.Unmarshal(text, &in); err != nil || in.Group == uuid.Nil {
-		return nil, fmt.Errorf("cluster: %s: invalid response: %w", address, err)
+	if err := json.Unmarshal(text, answer); err != nil {
+		return fmt.Errorf("cluster: %s: invalid response: %w", address, err)
 	}
-	return &in, nil
+	return nil
 }
 
 // admit answers a node that wants to join. It answers when the node has its place in Raft, so that nobody waits for it in vain.
 func (m *Member) admit(w http.ResponseWriter, r *http.Request) {
-	select {
-	case m.joins <- struct{}{}:
-		defer func() { <-m.joins }()
-	default:
-		http.Error(w, "too many concurrent join requests", http.StatusServiceUnavailable)
-		return
-	}
 	var a application
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 64<<10)).Decode(&a); err != nil {
-		http.Error(w, "invalid join request", http.StatusBadRequest)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), 20*m.opt.Heartbeat)
-	defer cancel()
-	in, err := m.let(ctx, &a, r.Context().Value(peerKey{}).(*link.Conn).ConnectionState().PeerCertificates)
-	m.joinLog.Do(func() {
-		m.opt.Logger.Info("join request", "applicant", a.Node, "address", a.Address, "remote", r.RemoteAddr, "err", err)
+	m.answerOpenly(w, r, &a, func(ctx context.Context) (any, error) {
+		in, err := m.let(ctx, &a, r.Context().Value(peerKey{}).(*link.Conn).ConnectionState().PeerCertificates)
+		m.joinLog.Do(func() {
+			m.opt.Logger.Info("join request", "applicant", a.Node, "address", a.Address, "remote", r.RemoteAddr, "err", err)
+		})
+		return in, err
 	})
-	switch {
-	case errors.Is(err, meta.ErrRefused):
-		http.Error(w, err.Error(), http.StatusForbidden)
-	case err != nil:
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	default:
-		reply(w, in)
-	}
 }
 
 // errLeased means that a node which wants to join again has only just stopped, or is still running.
@@ -236,8 +253,18 @@ var errLeased = errors.New("cluster: the node holds a lease")
 
 // let lets a node in, if its token is good.
 func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certificate) (*admission, error) {
-	refuse := func(format string, args ...any) error {
-		return meta.Refusal("cluster: refused: "+fmt.Sprintf(format, args...), false)
+	var replaced *meta.Node
+	if a.Replace != "" {
+		s, err := m.Current(ctx)
+		if err == nil {
+			_, err = validToken(s, a.Token, a.Secret, a.Node) // a stranger learns no names
+		}
+		if err == nil {
+			replaced, err = m.findReplaced(ctx, a.Replace, a.Node)
+		}
+		if err != nil {
+			return nil, err
+		}
 	}
 	var wrongBucket error // revealed only to the holder of a token
 	if m.opt.CheckBucket != nil && a.Bucket.URL != "" {
@@ -246,24 +273,23 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 	var n meta.Node
 	var public any
 	enter := func(s *meta.State) error {
-		known := s.Token(a.Token)
-		if known == nil || !(&identity.Token{Secret: a.Secret}).Matches(known.Hash) || time.Now().After(known.Expires) ||
-			known.UsedBy != uuid.Nil && known.UsedBy != a.Node && !known.Reusable {
-			return refuse("the token is unknown, used or expired: create a new one")
+		known, err := validToken(s, a.Token, a.Secret, a.Node)
+		if err != nil {
+			return err
 		}
 		if a.Node == uuid.Nil || a.Server == uuid.Nil || a.Address == "" {
-			return refuse("incomplete join request")
+			return refuseJoin("incomplete join request")
 		}
 		n = meta.Node{ID: a.Node, Name: a.Node.String(), State: meta.Joining}
 		if len(s.Authorities) == 0 {
 			if len(shown) == 0 || len(shown[0].DNSNames) == 0 {
-				return refuse("the cluster uses an external certificate authority, and the node presented no certificate")
+				return refuseJoin("the cluster uses an external certificate authority, and the node presented no certificate")
 			}
 			n.Name = shown[0].DNSNames[0]
 		} else {
 			request, err := x509.ParseCertificateRequest(a.Request)
 			if err != nil || request.CheckSignature() != nil {
-				return refuse("the node did not prove possession of its key")
+				return refuseJoin("the node did not prove possession of its key")
 			}
 			public = request.PublicKey
 			if n.Key, err = identity.KeyHash(public); err != nil {
@@ -272,24 +298,24 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 		}
 		if was := s.Node(a.Node); was != nil {
 			if !bytes.Equal(was.Key, n.Key) || was.Name != n.Name || was.State == meta.Gone {
-				return refuse("node identity %s is or was used by another node", a.Node)
+				return refuseJoin("node identity %s is or was used by another node", a.Node)
 			}
 			if l := s.Lease(a.Node); l != nil && !l.Expired {
 				return errLeased
 			}
 			n = *was
 		} else if wrongBucket != nil { // a former member may hold the last copy of a volume
-			return refuse("%v", wrongBucket)
+			return refuseJoin("%v", wrongBucket)
 		}
 		if n.Witness = a.Witness; n.Witness && s.Level < meta.LevelFormat5 {
-			return refuse(`a witness needs format level %d: run "isergate upgrade finalize" first`, meta.LevelFormat5)
+			return refuseJoin(`a witness needs format level %d: run "isergate upgrade finalize" first`, meta.LevelFormat5)
 		}
 		n.Server, n.Address, n.Zone, n.Portals, n.Knows = a.Server, a.Address, a.Zone, a.Portals, a.Knows
 		meta.Put(&s.Nodes, &n)
 		used := *known
 		used.UsedBy = a.Node
 		meta.Put(&s.Tokens, &used)
-		return nil
+		return beginReplacement(s, &n, replaced)
 	}
 	err := m.Update(ctx, enter)
 	for errors.Is(err, errLeased) {

@@ -71,6 +71,7 @@ type Member struct {
 	resigned  chan struct{} // closed when it has ended so
 	joins     chan struct{} // taken by each application that is under way
 	joinLog   rate.Sometimes
+	setups    sync.Map // a SetupFunc by the ID of its token
 	reporting reporting
 	faults    atomic.Pointer[faultFinder] // nil without WatchNeeds
 
@@ -147,6 +148,7 @@ func Open(o Options) (*Member, error) {
 	m.done.Go(m.keepLease)
 	m.done.Go(m.keepReporting)
 	m.done.Go(m.keepCredentials)
+	m.done.Go(m.finishReplacements)
 	return m, nil
 }
 

@@ -52,6 +52,11 @@ type Options struct {
 	// Witness makes the node a meta.Node.Witness once its cluster is at format level 5 and has
 	// another server.
 	Witness bool
+	// Replace is the name, address or ID of a node that is down. Join then drains that node, and this one
+	// removes it. It needs format level 6.
+	Replace string
+	// NodeName returns the name that a node has given itself. Nil leaves them its address and ID.
+	NodeName func(uuid.UUID) string
 }
 
 // Bucket is where a node is configured to store new volumes.

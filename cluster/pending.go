@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -107,6 +108,9 @@ func (v *view) joinPending(node uuid.UUID) string {
 	}
 	if missing > 0 {
 		return fmt.Sprintf("replicas not yet in sync on this node: %d", missing)
+	}
+	if old := replacedBy(v.State, node); len(old) > 0 {
+		return "the replaced node is not removed yet: " + cmp.Or(v.drainPending(old[0].ID), "it holds nothing")
 	}
 	return ""
 }

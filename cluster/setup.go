@@ -25,6 +25,12 @@ func IsMember(dir string) (bool, error) {
 	return err == nil && id.Server != uuid.Nil, err
 }
 
+// WasMember reports whether a directory is or ever was that of a member.
+func WasMember(dir string) bool {
+	id, err := identity.Load(dir)
+	return err == nil && id.Group != uuid.Nil
+}
+
 // load returns the identity of a member.
 func load(dir string) (*identity.Identity, error) {
 	id, err := identity.Load(dir)

@@ -131,14 +131,19 @@ func membership(servers []raft.Server, s *meta.State, self uuid.UUID, seen func(
 	if missing != nil {
 		return add, *missing
 	}
+	// Offline voters go first, even before their successors get a vote. Otherwise the quorum would
+	// need those, and be lost for good with a new node's disk.
+	for _, c := range candidates { // those that were not chosen
+		if c.Suffrage == raft.Voter && !c.healthy && c.node.ID != self {
+			return demote, c.Server
+		}
+	}
 	for _, c := range chosen {
 		if c.Suffrage != raft.Voter {
 			return promote, c.Server
 		}
 	}
-	// Offline voters go first, or the remaining ones might not be a majority.
-	slices.SortStableFunc(candidates, func(a, b candidate) int { return cmp.Compare(first(!a.healthy), first(!b.healthy)) })
-	for _, c := range candidates { // those that were not chosen
+	for _, c := range candidates {
 		if c.Suffrage == raft.Voter {
 			return leave(demote, c.Server)
 		}
