@@ -1,0 +1,151 @@
+package sitesetup
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"time"
+)
+
+const (
+	day               = 24 * time.Hour
+	authorityValidity = 30 * 365 * day
+	nodeValidity      = 365 * day
+	renewBefore       = nodeValidity / 3
+)
+
+// Authority signs the certificates of the API and the dashboard on all nodes of a site.
+type Authority struct{ pair tls.Certificate }
+
+// NewKey returns a private key as PEM.
+func NewKey() ([]byte, error) {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
+}
+
+func parseKey(text []byte) (crypto.Signer, error) {
+	if block, _ := pem.Decode(text); block != nil {
+		key, _ := x509.ParsePKCS8PrivateKey(block.Bytes)
+		if signer, ok := key.(crypto.Signer); ok {
+			return signer, nil
+		}
+	}
+	return nil, errors.New("no private key in PKCS #8 format found")
+}
+
+func encodeChain(chain ...[]byte) (text []byte) {
+	for _, der := range chain {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+	}
+	return text
+}
+
+// NewAuthority returns the key and the certificate of a new authority, as one PEM file.
+func NewAuthority(now time.Time) ([]byte, error) {
+	text, err := NewKey()
+	if err != nil {
+		return nil, err
+	}
+	key, err := parseKey(text)
+	if err != nil {
+		return nil, err
+	}
+	template := &x509.Certificate{
+		Subject:   pkix.Name{CommonName: "isergate site " + rand.Text()[:8]}, // OpenSSL tells trusted certificates apart by subject
+		NotBefore: now.Add(-day), NotAfter: now.Add(authorityValidity),
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	return append(text, encodeChain(der)...), err
+}
+
+// ParseAuthority reads a file of NewAuthority.
+func ParseAuthority(text []byte) (*Authority, error) {
+	pair, err := tls.X509KeyPair(text, text)
+	if err != nil {
+		return nil, err
+	} else if !pair.Leaf.IsCA {
+		return nil, errors.New("the certificate is not that of an authority")
+	}
+	return &Authority{pair}, nil
+}
+
+// Certificate returns what clients have to trust, as PEM.
+func (a *Authority) Certificate() []byte { return encodeChain(a.pair.Leaf.Raw) }
+
+// Issue returns a certificate for a PEM key and some host names or addresses. The authority's own
+// follows it, so that a client that trusts the file trusts the whole site.
+func (a *Authority) Issue(key []byte, names []string, now time.Time) ([]byte, error) {
+	signer, err := parseKey(key)
+	if err != nil {
+		return nil, err
+	}
+	c, err := a.issue(signer, names, now)
+	return encodeChain(c.Certificate...), err
+}
+
+func (a *Authority) issue(key crypto.Signer, names []string, now time.Time) (tls.Certificate, error) {
+	template := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "isergate node"}, NotBefore: now.Add(-day), NotAfter: now.Add(nodeValidity),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+	}
+	for _, name := range names {
+		if ip := net.ParseIP(name); !isHost(name) || template.VerifyHostname(name) == nil {
+			continue
+		} else if ip != nil {
+			template.IPAddresses = append(template.IPAddresses, ip)
+		} else {
+			template.DNSNames = append(template.DNSNames, strings.TrimSuffix(name, "."))
+		}
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, a.pair.Leaf, key.Public(), a.pair.PrivateKey)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	leaf, err := x509.ParseCertificate(der)
+	return tls.Certificate{Certificate: [][]byte{der, a.pair.Leaf.Raw}, PrivateKey: key, Leaf: leaf}, err
+}
+
+// isHost reports whether a certificate can name a host so, and a client connect to it.
+func isHost(name string) bool {
+	if ip := net.ParseIP(name); ip != nil {
+		return !ip.IsUnspecified()
+	}
+	const allowed = "abcdefghijklmnopqrstuvwxyz0123456789-_."
+	return !slices.Contains(strings.Split(strings.TrimSuffix(name, "."), "."), "") && strings.Trim(strings.ToLower(name), allowed) == ""
+}
+
+// Renew replaces a certificate that expires soon, is not valid yet or lacks one of the names. It also
+// replaces the self-signed one that "isergate init" wrote up to release 0.4.0. It returns any other
+// issuer's certificate unchanged. a may be nil.
+func (a *Authority) Renew(c tls.Certificate, names []string, now time.Time) (tls.Certificate, error) {
+	key, signs := c.PrivateKey.(crypto.Signer)
+	if a == nil || !signs {
+		return c, nil
+	}
+	leaf := c.Leaf
+	selfSigned := strings.HasPrefix(leaf.Subject.CommonName, "isergate ") && leaf.Issuer.CommonName == leaf.Subject.CommonName
+	lacks := func(name string) bool { return isHost(name) && leaf.VerifyHostname(name) != nil }
+	due := leaf.NotAfter.Sub(now) < renewBefore || now.Before(leaf.NotBefore) || slices.ContainsFunc(names, lacks)
+	if !selfSigned && (!due || leaf.CheckSignatureFrom(a.pair.Leaf) != nil) {
+		return c, nil
+	}
+	names = slices.Concat(leaf.DNSNames, names)
+	for _, ip := range leaf.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return a.issue(key, names, now)
+}
