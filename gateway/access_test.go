@@ -94,7 +94,7 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 	const prefix = "do-not-tell-" // a multiple of three bytes, so its base64 is a prefix too
 	const url = "s3://id:" + prefix + "@bucket/p"
 	token := newAccessToken(t, n, api.RoleAdmin)
-	n.servers.secure(tcpAPI{token: prefix + "file"})
+	n.secure(tcpAPI{token: prefix + "file"})
 	bodies := map[string]any{
 		"addACL":        api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte(prefix + "1"), MutualUser: "m", MutualSecret: []byte(prefix + "2")},
 		"rotateCHAP":    api.RotateCHAP{CHAPSecret: []byte(prefix + "3"), MutualSecret: []byte(prefix + "4")},

@@ -3,12 +3,66 @@ package gateway
 import (
 	"crypto/tls"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/sitesetup"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
+
+// renewEvery is the time between two looks at the certificates. It also bounds how long one stays
+// invalid after the clock is corrected.
+const renewEvery = time.Minute
+
+func (t *tcpAPI) readAuthority(c *config.Config) error {
+	if c.API.AuthorityKey == "" {
+		return nil
+	}
+	text, err := textfile.Read(c.API.AuthorityKey)
+	if err == nil {
+		t.authority, err = sitesetup.ParseAuthority(text)
+	}
+	if err != nil {
+		return fmt.Errorf("api.authority_key: %w", err)
+	}
+	t.names = []string{c.NodeName()}
+	for _, address := range []string{c.API.Listen, c.Dashboard.Listen} {
+		host, _, _ := net.SplitHostPort(address) // an empty one is skipped
+		t.names = append(t.names, host)
+	}
+	return nil
+}
+
+// renewed replaces those certificates of the site's authority that are due. The files stay as they
+// are, because the service cannot write to them.
+func (t tcpAPI) renewed(now time.Time) (_ tcpAPI, err error) {
+	if t.cert, err = t.authority.Renew(t.cert, t.names, now); err == nil {
+		t.dashboardCert, err = t.authority.Renew(t.dashboardCert, t.names, now)
+	}
+	return t, err
+}
+
+// secure sets the token for later requests on TCP, and the certificates for later connections.
+func (n *Node) secure(with tcpAPI) {
+	n.secured.Store(&with)
+	n.monitor.SetCertificates(with.validities())
+}
+
+// renewCertificates runs until the node stops. If a renewal keeps failing, credential_expiring opens.
+func (n *Node) renewCertificates() {
+	for backoff.Sleep(n.ctx, renewEvery) == nil {
+		was := n.secured.Load()
+		now, err := was.renewed(time.Now())
+		changed := err == nil && (now.cert.Leaf != was.cert.Leaf || now.dashboardCert.Leaf != was.dashboardCert.Leaf)
+		if changed && n.secured.CompareAndSwap(was, &now) { // unless a reload came first
+			n.monitor.SetCertificates(now.validities())
+		}
+	}
+}
 
 // validities describes the certificates that are in use.
 func (t tcpAPI) validities() (all []api.Validity) {

@@ -30,7 +30,7 @@ func (n *Node) saveLedger(ctx context.Context) {
 func (n *Node) newMonitor() {
 	o := health.Options{
 		Ledger: n.ledger, Node: n.catalog.State().Node, Name: n.cfg.NodeName(), Version: n.version,
-		Webhook: func() config.Webhook { return n.current().Webhook }, Events: n.events, Logger: n.log,
+		Webhook: func() config.Webhook { return n.current().Webhook }, Settings: n.describeSite, Events: n.events, Logger: n.log,
 	}
 	if n.member != nil {
 		n.ledger.Share(n.member)

@@ -102,6 +102,10 @@ type Node struct {
 	servers  *servers
 	super    host.Supervisor
 
+	secured      atomic.Pointer[tcpAPI] // a reload or a renewal replaces it
+	siteSettings siteSettings
+	unjoined     atomic.Pointer[string] // why the node is not in its cluster yet; see checkEnrolment
+
 	keys        volumelog.KeyRing
 	loadingKeys sync.Mutex // so that a slow key command cannot undo a later reload
 
@@ -141,6 +145,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
+	n.secured.Store(&tcpAPI)
 	keysErr := n.reloadKeys(ctx)
 	if keysErr != nil && !errors.Is(keysErr, masterkey.ErrCommand) {
 		return nil, keysErr
@@ -173,10 +178,13 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		return nil, err
 	}
 	n.warnAdvertisedWithoutRDMA()
-	if n.servers, err = startServers(n, mode.topology, tcpAPI); err != nil {
+	joinCluster := n.checkEnrolment(ctx)
+	if n.servers, err = startServers(n, mode.topology); err != nil {
 		return nil, err
 	}
 	n.served = true
+	n.background.Go(joinCluster)
+	n.background.Go(n.renewCertificates)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
 	n.background.Go(n.probeBuckets)
@@ -282,7 +290,7 @@ func (n *Node) wire(m mode) (err error) {
 		Destage: n.destage, Prices: n.prices, Current: n.current, Version: n.version, Started: n.started,
 		Ownership: m.ownership, Engine: n.engine, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
-		Keys: &n.keys, ReloadKeys: n.reloadKeys, Ledger: n.ledger, Metrics: n.registry,
+		Keys: &n.keys, ReloadKeys: n.reloadKeys, Ledger: n.ledger, Metrics: n.registry, Setup: n.recordedSetup, HandOut: n.handOutSetup,
 	})
 	n.registry.MustRegister(n.parts.Report.Collector())
 	schedulerLatency := collectors.WithGoCollectorRuntimeMetrics(collectors.GoRuntimeMetricsRule{Matcher: regexp.MustCompile("^/sched/latencies:")})

@@ -84,6 +84,7 @@ func (n *Node) memberOptions() cluster.Options {
 		Dir: n.clusterDir(), Listen: c.Listen, Advertise: c.Advertise, Zone: c.Zone, Journal: n.engine.JournalIncarnation(), Stalled: n.engine.JournalStalled, Logger: n.log.WithGroup("cluster"),
 		Peers: n.peers, Lease: c.Lease, Heartbeat: c.Heartbeat(), Witness: c.Witness || n.noWitness == servesAlone, // as a member, it would be one
 		Bucket: cluster.Bucket{URL: n.buckets.Main, Local: n.buckets.Local(n.buckets.Main)}, CheckBucket: n.checkJoiningBucket,
+		NodeName: n.nodeName,
 	}
 	for _, p := range n.cfg.Portals {
 		if p.Redirect != "" {
@@ -92,6 +93,14 @@ func (n *Node) memberOptions() cluster.Options {
 		o.Portals = append(o.Portals, meta.Portal{Address: p.Reachable(cmp.Or(c.Advertise, c.Listen)), Transport: p.Transport})
 	}
 	return o
+}
+
+// nodeName can be called by the cluster before the node is wired.
+func (n *Node) nodeName(id uuid.UUID) string {
+	if n.volumes.Load() == nil { // the monitor precedes them
+		return ""
+	}
+	return n.monitor.OwnName(id)
 }
 
 // open reports whether every initiator may log in to a target.

@@ -46,6 +46,8 @@ func (n *Node) unhealthy() string {
 func (n *Node) unready(topology fleet.Topology) string {
 	if n.stopping.Load() {
 		return "stopping"
+	} else if n.unjoined.Load() != nil {
+		return "not joined"
 	}
 	var s api.Status
 	topology.Describe(&s) // sets these fields only if something is wrong

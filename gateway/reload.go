@@ -49,8 +49,7 @@ func (n *Node) Reload(ctx context.Context, load func() (config.Config, error)) (
 	}
 	n.warnOf(&wanted)
 	n.reloaded.Store(&now)
-	n.servers.secure(secured)
-	n.monitor.SetCertificates(secured.validities())
+	n.secure(secured)
 
 	ctx, cancel := context.WithTimeout(ctx, credentialsWait)
 	defer cancel()

@@ -26,6 +26,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/sitesetup"
 )
 
 // minToken is the least length of the API's token, in bytes.
@@ -40,14 +41,9 @@ type servers struct {
 	socket  string
 	options api.Options
 	service *admin.Service
-	remote  atomic.Pointer[tcpAPI] // a reload replaces it
+	remote  *atomic.Pointer[tcpAPI] // Node.secured
 
 	dashboard *dashboard.Server // nil if it is off
-}
-
-// secure sets the token for later requests on TCP, and the certificate for later connections.
-func (s *servers) secure(with tcpAPI) {
-	s.remote.Store(&with)
 }
 
 // principal returns the holder of a named token or of the token file's.
@@ -80,6 +76,8 @@ func (s *servers) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 type tcpAPI struct {
 	token               string
 	cert, dashboardCert tls.Certificate
+	authority           *sitesetup.Authority // nil if the site has none
+	names               []string             // that the authority's certificates must cover
 }
 
 // readCredentials reads the files of all TCP listeners and of the webhook, and reports everything wrong with them.
@@ -88,7 +86,10 @@ func readCredentials(c *config.Config) (tcpAPI, error) {
 	cert, err := readDashboardCert(c.Dashboard)
 	secured.dashboardCert = cert
 	_, hookErr := c.Webhook.Token()
-	return secured, errors.Join(apiErr, err, hookErr)
+	if err = errors.Join(apiErr, err, hookErr, secured.readAuthority(c)); err != nil {
+		return secured, err
+	}
+	return secured.renewed(time.Now())
 }
 
 // readTCP reads the files of the API on TCP, if it is asked for, and reports all that is wrong with them.
@@ -105,11 +106,10 @@ func readTCP(c config.API) (tcpAPI, error) {
 }
 
 // startServers serves what the configuration asks for.
-func startServers(n *Node, topology fleet.Topology, secured tcpAPI) (_ *servers, err error) {
+func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &servers{cancel: cancel, socket: n.cfg.API.Socket, service: n.service}
-	s.secure(secured)
-	n.monitor.SetCertificates(secured.validities())
+	s := &servers{cancel: cancel, socket: n.cfg.API.Socket, service: n.service, remote: &n.secured}
+	n.secure(*n.secured.Load())
 	defer func() {
 		if err != nil {
 			_ = s.close()
@@ -128,14 +128,16 @@ func startServers(n *Node, topology fleet.Topology, secured tcpAPI) (_ *servers,
 	}
 
 	if n.cfg.Dashboard.Listen != "" {
-		listener, err := s.listenDashboard(n.cfg.Dashboard)
+		listeners, err := s.listenDashboard(n.cfg.Dashboard)
 		if err != nil {
 			return nil, err
 		}
-		start(listener, s.dashboard)
+		for _, listener := range listeners {
+			start(listener, s.dashboard)
+		}
 		n.log.Info("dashboard", "url", s.dashboard.URL())
 	}
-	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, api.Handler(s.options))))
+	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, admin.OnOwnSocket(api.Handler(s.options)))))
 	if err != nil {
 		return nil, err
 	}

@@ -25,6 +25,7 @@ type modelBucket struct {
 	// handovers are those that a promotion here may complete: the last, or any after a rollback.
 	handovers  []*modelHandover
 	rolledBack bool
+	rebuilt    bool // a rebuild may have deleted the record of a site that still runs
 }
 
 // rollBack returns the keys with a prefix to the backup, and returns those that have changed.

@@ -181,6 +181,7 @@ func (s *simulation) finishSite(t simTurn) {
 		t.perform("waitMirror", func(t simTurn) { t.waitMirror(true) })
 	}
 	t.perform("health", func(t simTurn) { t.checkHealth(true) })
+	t.perform("record", simTurn.checkRecord)
 	for _, t.c = range t.site.copies {
 		t.perform("checkRecovery", simTurn.checkRecovery)
 	}

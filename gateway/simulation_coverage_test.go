@@ -22,7 +22,6 @@ var exemptRoutes = map[string]string{
 	"testWebhook": "it changes nothing",
 	"connectHost": "it changes nothing",
 	"probeBucket": "it only writes and removes probe objects",
-	"joinCluster": "it runs only while a seed's cluster is formed",
 
 	"uploadVolume":   "a replica sends it when its journal fills",
 	"checkPin":       "a step of changeVolume between nodes",

@@ -25,7 +25,7 @@ func (t simTurn) othersAre(role func(simTurn) bool) bool {
 
 func (t simTurn) publishedBuckets() []*modelBucket {
 	return those(t.buckets[:], func(b *modelBucket) bool {
-		records, _ := b.shared.raw().List(t.t.Context(), "site/", "", 1)
+		records, _ := b.shared.raw().List(t.t.Context(), "site/config/", "", 1)
 		return len(records) > 0
 	})
 }
@@ -118,11 +118,22 @@ func (t simTurn) handOver() {
 func (t simTurn) promote() {
 	role := t.site.state.Standby
 	b := t.bucketAt(cmp.Or(role.Home, role.URL))
-	var arrivals []*modelArrival
+	arrivals, result, err := t.takeOver(b, api.PromoteSite{Force: t.chance(0.6)})
+	if err != nil || role.Role == catalog.Publishing {
+		return
+	}
+	if result.Lossless {
+		t.checkLossless(b, arrivals, result)
+	} else if role.Role == catalog.Following {
+		t.checkNamed(b, arrivals, result)
+	}
+}
+
+// takeOver runs a promotion or a rebuild.
+func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelArrival, _ api.Promoted, _ error) {
 	for _, v := range t.absentVolumes() {
 		arrivals = append(arrivals, t.expectFrom(b, v))
 	}
-	r := api.PromoteSite{Force: t.chance(0.6)}
 	result, err := t.api.PromoteSite(t.ctx, r)
 	t.did(err, b.name, r, result)
 	for _, a := range arrivals {
@@ -133,14 +144,7 @@ func (t simTurn) promote() {
 			t.inheritTrash(a, b)
 		}
 	}
-	if err != nil || role.Role == catalog.Publishing {
-		return
-	}
-	if result.Lossless {
-		t.checkLossless(b, arrivals, result)
-	} else if role.Role == catalog.Following {
-		t.checkNamed(b, arrivals, result)
-	}
+	return arrivals, result, err
 }
 
 // inheritTrash lets the purge of a volume go on if the volume was handed over while in the trash.

@@ -101,7 +101,7 @@ type simTurn struct {
 }
 
 func siteActions() []simAction {
-	return slices.Concat(creationActions(), accessActions(), mirrorActions(), standbyActions(), upkeepActions(), clusterActions(), faultActions())
+	return slices.Concat(creationActions(), accessActions(), mirrorActions(), standbyActions(), upkeepActions(), clusterActions(), repairActions(), faultActions())
 }
 
 func copyActions() []simAction {

@@ -97,12 +97,17 @@ type Unfit struct {
 // JoinCluster is a request.
 type JoinCluster struct {
 	Token string `json:"token"`
+	// Replace names a node that is down. The cluster drains and removes it. It needs format level 6.
+	Replace string `json:"replace,omitempty"`
 }
 
 // NewToken is a request.
 type NewToken struct {
 	ValidSeconds float64 `json:"valid_seconds"` // 0: an hour
 	Reusable     bool    `json:"reusable"`      // good for any number of nodes until then
+	// Keys lets "isergate init --join" fetch the site's settings and keys with the token. Only a node's
+	// own socket issues such a token. It works once, by default for 10 minutes and at most for an hour.
+	Keys bool `json:"keys,omitempty"`
 }
 
 // Token lets a node join. It is a secret.

@@ -8,6 +8,8 @@ type Conditions struct {
 	Certificates []Validity `json:"certificates,omitempty"`
 	// Hosts gives the start of each initiator's oldest session, discovery aside.
 	Hosts map[string]time.Time `json:"hosts,omitempty"`
+	// Settings has a cluster member's value of each site-wide setting. Secrets appear as digests.
+	Settings map[string]string `json:"settings,omitempty"`
 	// Undecided has the IDs of problems that the node cannot rule out yet, as after a start.
 	// collection_failing is followed by a colon and the UUID of a volume.
 	Undecided []string `json:"undecided,omitempty"`

@@ -56,6 +56,7 @@ const (
 	ProblemRecoveryPointMissed ProblemCode = "recovery_point_missed"
 	ProblemScheduleFailing     ProblemCode = "schedule_failing"
 	ProblemBucketsDiffer       ProblemCode = "buckets_differ"
+	ProblemSettingsDiffer      ProblemCode = "settings_differ"
 	ProblemPinFailed           ProblemCode = "pin_failed"
 	ProblemSiteTakenOver       ProblemCode = "site_taken_over"
 	ProblemStandbyBehind       ProblemCode = "standby_behind"

@@ -19,6 +19,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/isergate/isergate/internal/errtext"
 )
 
 // maxBody bounds a request, in bytes, and bodyTimeout the time in which it has to arrive.
@@ -317,6 +319,7 @@ func publicError(err error) *Error {
 		out.Text = out.Text[:at[0]] + "interrupted because the gateway is stopping or has closed the volume: retry when it is served again"
 		out.Hint = hintOf(out.Text)
 	}
+	out.Text, out.Hint = errtext.Plain(out.Text), errtext.Plain(out.Hint)
 	return out
 }
 

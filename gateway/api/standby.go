@@ -45,6 +45,16 @@ type PromoteSite struct {
 	Force bool `json:"force"` // although another site may go on writing, or the bucket lacks writes that were handed over
 	// DryRun only lists the obstacles. A server that does not know the field refuses the request.
 	DryRun bool `json:"dry_run,omitempty"`
+	// Rebuild takes over a lost site from the record in its bucket, without having followed it. It needs format level 6.
+	Rebuild *RebuildSite `json:"rebuild,omitempty"`
+}
+
+// RebuildSite names the site to rebuild.
+type RebuildSite struct {
+	From string `json:"from,omitempty"` // the URL of its bucket or of a mirror; empty: this site's bucket
+	Site string `json:"site,omitempty"` // the start of its ID, if the bucket has several
+	// Standalone lets a node that is in no cluster rebuild a cluster's volumes. Otherwise that fails with ReasonNotMember.
+	Standalone bool `json:"standalone,omitempty"`
 }
 
 // HandOverSite asks for a planned switch-over.
@@ -82,7 +92,7 @@ type StandbyHealth struct {
 	Behind      string     `json:"behind,omitempty"` // why the standby is not kept current
 	BehindSince *time.Time `json:"behind_since,omitempty"`
 	TakenOverIn string     `json:"taken_over_in,omitempty"` // the bucket in which another site was promoted
-	// Unfinished is "promote" or "handover" in a node's status, from the start of that command until
+	// Unfinished is "promote", "rebuild" or "handover" in a node's status, from the start of that command until
 	// it has succeeded. Running means that this node is executing it.
 	Unfinished string `json:"unfinished,omitempty"`
 	Running    bool   `json:"running,omitempty"`

@@ -45,6 +45,8 @@ type Standby struct {
 	// handover, and during the promotion that cancels one.
 	URL  string `json:"url,omitempty"`
 	Home string `json:"home,omitempty"`
+	// Rebuild is set while a promotion starts from that site's record. It needs format level 6.
+	Rebuild uuid.UUID `json:"rebuild,omitzero"`
 }
 
 const standbySetting = "standby"

@@ -66,7 +66,12 @@ type Config struct {
 	warnings []string `yaml:"-"`
 	unused   serving  `yaml:"-"` // by a witness
 	mounts   string   `yaml:"-"` // see MountsFile
+	dir      string   `yaml:"-"` // see Source
+	text     []byte   `yaml:"-"`
 }
+
+// Source returns the directory and the text of the file that Load has read last, or zero values.
+func (c *Config) Source() (dir string, text []byte) { return c.dir, c.text }
 
 // Warnings lists what is valid in a loaded configuration but probably not intended.
 func (c *Config) Warnings() []string { return c.warnings }
@@ -83,7 +88,13 @@ type Cluster struct {
 	Lease time.Duration `yaml:"lease"`
 	// Witness makes the node vote and journal only. It then has no portals and no read cache on disk.
 	Witness bool `yaml:"witness"`
+	// TokenFile holds a join token, and on a second line optionally the node to replace. A node that
+	// has never been a member joins with it.
+	TokenFile string `yaml:"token_file"`
 }
+
+// Address returns where the other nodes reach this one.
+func (c *Cluster) Address() string { return cmp.Or(c.Advertise, c.Listen) }
 
 // Bucket is the home of the volumes that this node creates.
 type Bucket struct {
@@ -115,6 +126,9 @@ type API struct {
 	TLSCert   string `yaml:"tls_cert"`
 	TLSKey    string `yaml:"tls_key"`
 	TokenFile string `yaml:"token_file"`
+	// AuthorityKey holds the key and the certificate of the site's authority. The node renews the
+	// certificates that it has signed, the dashboard's too.
+	AuthorityKey string `yaml:"authority_key"`
 }
 
 // Metrics says where metrics are served besides the API.
@@ -206,7 +220,8 @@ func Load(path string, flags Flags) (Config, error) {
 			return Config{}, fmt.Errorf("configuration file: %w", err)
 		}
 		c, lines, inFile = Parse(text)
-		c.mounts = findMountsFile(path)
+		c.mounts, c.text = findMountsFile(path), text
+		c.dir, _ = filepath.Abs(filepath.Dir(path)) // without a working directory, data_dir fails too
 		if len(lines) == 0 {
 			c.warnings = append(c.warnings, fmt.Sprintf("configuration file %s is empty: the defaults apply", path))
 		}
@@ -398,6 +413,8 @@ func (c *Config) Complete() (faults []Fault) {
 	absolute(&c.API.TLSCert, "api.tls_cert")
 	absolute(&c.API.TLSKey, "api.tls_key")
 	absolute(&c.API.TokenFile, "api.token_file")
+	absolute(&c.API.AuthorityKey, "api.authority_key")
+	absolute(&c.Cluster.TokenFile, "cluster.token_file")
 	absolute(&c.Dashboard.TLSCert, "dashboard.tls_cert")
 	absolute(&c.Dashboard.TLSKey, "dashboard.tls_key")
 	c.completeDashboard(fault)
@@ -496,6 +513,9 @@ func (c *Config) completeListeners(fault faultFunc) {
 		}
 		if l.Zone != "" {
 			fault("cluster.zone", text)
+		}
+		if l.TokenFile != "" {
+			fault("cluster.token_file", text)
 		}
 	}
 	if c.API.Listen != "" {

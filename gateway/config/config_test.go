@@ -109,7 +109,7 @@ func TestLoadFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
-		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key"},
+		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key", false},
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
 		Name:       "gw1",
 		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook", "slack"},
@@ -122,7 +122,7 @@ func TestLoadFull(t *testing.T) {
 		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", "", ""}, {"[::1]:3260", "", "auto", "owner", ""}, {"10.0.0.2:3260", "", "iser", "", ""}},
 		Open:    true,
 		Memory:  768 * units.MiB,
-		API:     API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token"},
+		API:     API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token", ""},
 		Metrics: Metrics{"127.0.0.1:9464", true},
 		Log:     Log{"debug", "json"},
 		Debug:   Debug{"127.0.0.1:6060"},
@@ -134,7 +134,7 @@ func TestLoadFull(t *testing.T) {
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
 		}}, nil},
-		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second, false},
+		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second, false, ""},
 	}
 	if c.Destage.zone.String() != "Europe/Berlin" {
 		t.Errorf("%v", c.Destage.zone)

@@ -7,6 +7,8 @@ type Dashboard struct {
 	// TLSCert and TLSKey are required unless Listen is a loopback address.
 	TLSCert string `yaml:"tls_cert"`
 	TLSKey  string `yaml:"tls_key"`
+	// Loopback also serves a dashboard with TLS at 127.0.0.1, and there without TLS too, for a tunnel.
+	Loopback bool `yaml:"loopback"`
 }
 
 func (c *Config) completeDashboard(fault faultFunc) {

@@ -9,7 +9,7 @@ import (
 // the API token. Both must be complete.
 func (c Config) Reloaded(next Config) Config {
 	c.Log.Level, c.Destage, c.Encryption = next.Log.Level, next.Destage, next.Encryption
-	c.Cost, c.Webhook = next.Cost, next.Webhook
+	c.Cost, c.Webhook, c.API.AuthorityKey, c.text = next.Cost, next.Webhook, next.API.AuthorityKey, next.text
 	if next.API.Listen != "" { // a listener that was removed needs its files until the restart
 		c.API.TLSCert, c.API.TLSKey, c.API.TokenFile = next.API.TLSCert, next.API.TLSKey, next.API.TokenFile
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/network"
 )
 
@@ -150,7 +150,9 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	if err := catalog.SetLevel(a.opt.Catalog, 0); err != nil {
 		return err
 	}
-	err := cluster.Join(ctx, a.opt.Cluster, state.Node, strings.TrimSpace(r.Token))
+	options := a.opt.Cluster
+	options.Replace = r.Replace
+	err := cluster.Join(ctx, options, state.Node, strings.TrimSpace(r.Token))
 	if err != nil {
 		err = errors.Join(err, catalog.SetLevel(a.opt.Catalog, state.Level))
 	}
@@ -165,31 +167,6 @@ func (a *Service) JoinCluster(ctx context.Context, r api.JoinCluster) error {
 	a.opt.Events.Emit("info", "cluster_joined", uuid.Nil, "this node has joined a cluster")
 	close(a.opt.Again)
 	return nil
-}
-
-// tokenValid is for how long a token is good if nothing else is said.
-const tokenValid = time.Hour
-
-// NewToken implements api.Service.
-func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, error) {
-	if err := a.inCluster(); err != nil {
-		return api.Token{}, err
-	}
-	valid := tokenValid
-	if r.ValidSeconds != 0 {
-		valid = time.Duration(r.ValidSeconds * float64(time.Second))
-	}
-	if valid < time.Second || valid > 30*24*time.Hour {
-		return api.Token{}, rules.Invalid("the token lifetime must be 1 second to 30 days, not %s", valid)
-	}
-	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
-	defer cancel()
-	expires := time.Now().Add(valid).UTC()
-	text, err := a.opt.Member.Raft.NewToken(ctx, valid, r.Reusable)
-	if err != nil {
-		return api.Token{}, member.Explain(err)
-	}
-	return api.Token{Token: text, Expires: expires}, nil
 }
 
 // findNode returns the node with a name or address, or whose ID has a prefix.
@@ -270,6 +247,25 @@ func (a *Service) RotateAuthority(ctx context.Context) error {
 	}
 	a.opt.Events.Emit("info", "authority_rotation_started", uuid.Nil, "the cluster is switching to a new certificate authority")
 	return nil
+}
+
+// identity describes the site for its record.
+func (a *Service) identity() standby.Identity {
+	if a.opt.Member == nil {
+		self := a.opt.Catalog.State().Node
+		return standby.Identity{Site: self, Nodes: []standby.RecordedNode{{ID: self, Name: a.opt.Config.NodeName()}}}
+	}
+	var out standby.Identity
+	for _, x := range a.opt.Member.Raft.State().Nodes {
+		n := standby.RecordedNode{ID: x.ID}
+		if x.State != meta.Gone {
+			n.Name, n.Address = a.opt.NodeName(x.ID), x.Address
+		}
+		if out.Nodes = append(out.Nodes, n); x.Group == 1 { // the founder, even after its removal
+			out.Site = x.ID
+		}
+	}
+	return out
 }
 
 // nodes lists the members, and this node even if it is not one.

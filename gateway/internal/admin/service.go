@@ -30,6 +30,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -52,11 +53,13 @@ type Options struct {
 
 	Keys       *volumelog.KeyRing
 	ReloadKeys func(context.Context) error
+	Setup      func() (sitesetup.Setup, error) // the shared part of the configuration
 
 	// Only the cluster verbs use these.
-	Member  *member.Member  // nil on a standalone node
-	Cluster cluster.Options // to found or join a cluster with
-	Again   chan struct{}   // closed to have the node restarted as a member
+	Member  *member.Member    // nil on a standalone node
+	Cluster cluster.Options   // to found or join a cluster with
+	HandOut cluster.SetupFunc // to the holder of a token with keys
+	Again   chan struct{}     // closed to have the node restarted as a member
 }
 
 // Service answers for this node alone; see Router. gateway.Node embeds it, so its exported methods
@@ -118,6 +121,7 @@ func New(o Options) (*Service, *Parts) {
 	p.Switchover.Init(switchover.Options{
 		Node: o.Node, Engine: o.Engine, Mirrors: o.Mirrors, Ledger: o.Ledger, Keys: o.Keys, Current: o.Current, VolumeVerbs: &p.Volumes,
 		SiteConfig: &p.SiteConfig, AdmitMirror: p.Stores.AdmitMirror, FenceVolume: p.Hosts.FenceVolume, ClusterSessions: p.Report.ClusterSessions,
+		Identity: a.identity, Setup: o.Setup,
 	})
 	p.Report.Init(report.Options{
 		Node: o.Node, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,

@@ -26,6 +26,8 @@ var endedBy = map[string]string{
 	"master_key_unavailable":    "master_key_available",
 	"memory_limit_low":          "",
 	"memory_setting_low":        "",
+	"node_not_joined":           "",
+	"site_record_failing":       "site_record_stored",
 	"read_cache_media_failed":   "",
 	"upgrade_not_applied":       "",
 }

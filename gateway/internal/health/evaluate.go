@@ -90,6 +90,7 @@ func Evaluate(in Input) []api.Problem {
 		e.copies(v, s)
 		e.volume(v, s)
 	}
+	e.compareSettings()
 	e.leftOut(summaries)
 	e.limits()
 	for _, n := range in.Overview.Nodes {
@@ -543,7 +544,7 @@ func stuck(s *api.VolumeSummary) bool {
 // suspectBucket replaces the next step if a volume is stuck, because less load would not help.
 func (f *finding) suspectBucket(s *api.VolumeSummary) {
 	if stuck(s) {
-		f.Next = "No upload is completing. Check that the bucket responds, and then the bandwidth to it and the destage limit."
+		f.Next = "No upload is completing. Check that the bucket responds, and then the bandwidth to it and the upload limit."
 		f.Command, f.takesVolume = "isergate doctor", false
 	}
 }
@@ -556,7 +557,7 @@ func (e *evaluation) throttled(s *api.VolumeSummary) bool {
 
 // backlog finds the first reason why the uploads of a served volume fall behind.
 func (e *evaluation) backlog(s *api.VolumeSummary) {
-	const relieve = "Reduce the write load, raise the dirty budget, or lift the destage limit."
+	const relieve = "Reduce the write load, raise the dirty budget, or lift the upload limit."
 	switch {
 	case s.Reason != "": // an available volume has one only while journal space is not reclaimed
 		e.add(api.ProblemJournalFilling, "", s.Name, s.Reason, advice{
@@ -568,7 +569,7 @@ func (e *evaluation) backlog(s *api.VolumeSummary) {
 		}).on(s.Owner).began(s.DestageFailing)
 	case s.RecoveryPoint.MissedSince != nil && (s.Policy.RecoveryPointSeconds > 0 || s.RPOSeconds > usualLag.Seconds()):
 		e.add(api.ProblemRecoveryPointMissed, "", s.Name, "the bucket is "+units.FormatDuration(time.Duration(s.RPOSeconds)*time.Second)+" behind", advice{
-			"The bucket is further behind %s than the recovery point allows.", "Lift the destage limit, add upload bandwidth, or reduce the write load.", "volume show NAME",
+			"The bucket is further behind %s than the recovery point allows.", "Lift the upload limit, add upload bandwidth, or reduce the write load.", "volume show NAME",
 		}).on(s.Owner).began(s.RecoveryPoint.MissedSince).suspectBucket(s)
 	case e.throttled(s):
 		e.add(api.ProblemUploadsBehind, "throttled", s.Name, "", advice{

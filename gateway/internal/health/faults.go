@@ -40,6 +40,15 @@ var impairments = map[string]advice{
 	"memory_setting_low": {
 		"The gateway may use more memory than is configured on %s.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
+	"node_not_joined": {
+		"The gateway on %s is not a member of its cluster, and serves nothing.",
+		`If this lasts, join it with a new token, and with --replace if it takes a lost node's place. If the whole site is lost, run "isergate recovery rebuild".`,
+		"cluster join --help",
+	},
+	"site_record_failing": {
+		"The site's record cannot be stored by %s, so a rebuild would bring back an old configuration.",
+		"Let the gateway write and delete below site/ in the bucket and its mirrors. It retries.", "problem list --details",
+	},
 	"portal_address_missing": {
 		"A portal's address is missing on %s, so hosts cannot use that path.", "Bring up the interface, or correct the portal and restart.", "problem list --details",
 	},

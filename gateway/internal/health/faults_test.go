@@ -21,6 +21,8 @@ var trackedEvents = map[string]struct {
 	code api.ProblemCode
 	end  string
 }{
+	"node_not_joined":           {api.ProblemNodeImpaired, ""},
+	"site_record_failing":       {api.ProblemNodeImpaired, "site_record_stored"},
 	"charts_failing":            {api.ProblemNodeImpaired, "charts_work"},
 	"collection_failing":        {api.ProblemCollectionFailing, "collection_works"},
 	"config_reload_failed":      {api.ProblemNodeImpaired, "config_reloaded"},
@@ -67,7 +69,7 @@ const (
 	pastEvents = `bucket_loss_accepted bucket_repaired collection_failed config_reloaded health_records_lost history_changed meter_reset
 		home_map_old home_map_rebuild home_map_rebuilt import_abandoned journal_superseded login_refused lun_unmapped_in_use
 		mirror_repaired mirror_switched read_cache_truncated reservations_cleared rollback_interrupted stale_lun_refused
-		standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_restored
+		site_rebuilt standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_restored
 		volume_rolled_back volume_set_aside volume_taken_over`
 	// adviceEvents comment on a configuration that works.
 	adviceEvents = "config_warning"

@@ -40,8 +40,10 @@ type Options struct {
 	Members func() (alive map[uuid.UUID]bool, quorum bool)
 	// Webhook returns the settings in force.
 	Webhook func() config.Webhook
-	Events  *events.Log
-	Logger  *slog.Logger
+	// Settings returns the values of SiteSettings. It may be nil.
+	Settings func() map[string]string
+	Events   *events.Log
+	Logger   *slog.Logger
 }
 
 // Monitor adds history to the problems that Evaluate finds, and announces them.

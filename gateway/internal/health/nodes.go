@@ -56,6 +56,14 @@ func (m *Monitor) Name(node string) string {
 	return fmt.Sprintf("%.8s", node)
 }
 
+// OwnName returns the name that a member has given itself, or "".
+func (m *Monitor) OwnName(node uuid.UUID) string {
+	if r := decode[nodeRecord](m.opt.Ledger.shared.Record(nodePrefix + node.String())); r != nil {
+		return r.Name
+	}
+	return ""
+}
+
 // NameNodes replaces the node IDs in a message of the lower layers, which know no names.
 func (m *Monitor) NameNodes(text string) string {
 	for id, name := range *m.names.Load() {

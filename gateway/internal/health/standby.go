@@ -28,6 +28,9 @@ func (e *evaluation) standby(node string, s api.StandbyHealth) {
 			f.Summary = "A handover is unfinished, so no LUN is served."
 		}
 		f.Next, f.Command = "Repeat the command on any node.", "isergate standby "+s.Unfinished
+		if s.Unfinished == "rebuild" {
+			f.Summary, f.Command = "A rebuild is unfinished, so some or all LUNs are not served.", "isergate recovery rebuild"
+		}
 		f.on(node)
 	}
 	if s.Unpromoted {

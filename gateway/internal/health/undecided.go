@@ -48,7 +48,7 @@ func nodeCannotTell(in *Input, n *api.NodeOverview, p *api.Problem) bool {
 	silent, undecided := n.Status == nil || n.Status.Cluster != "", in.undecidedOn(n.ID, p.ID)
 	switch p.Code {
 	case api.ProblemBucketUnsafe, api.ProblemBucketsDiffer, api.ProblemCredentialExpiring, api.ProblemJournalFilling,
-		api.ProblemKeyMissing, api.ProblemNodeImpaired:
+		api.ProblemKeyMissing, api.ProblemNodeImpaired, api.ProblemSettingsDiffer:
 		return named && (silent || undecided)
 	case api.ProblemSinglePath: // a host needs time to log in again, and then has its own grace
 		return !n.Witness && (silent || n.Status.Started.After(p.Since) && in.Overview.Time.Sub(n.Status.Started).Abs() < 2*pathGrace)

@@ -15,7 +15,7 @@ const selfEvident = `bucket_unreachable contract_unmet local_bucket no_quorum no
 func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 	covered := strings.Fields(selfEvident)
 	for ids, blind := range map[string]func(in *Input, s *api.VolumeSummary, id string){
-		"bucket_unsafe buckets_differ credential_expiring journal_filling key_missing node_impaired single_path standby_behind": func(in *Input, _ *api.VolumeSummary, _ string) {
+		"bucket_unsafe buckets_differ credential_expiring journal_filling key_missing node_impaired settings_differ single_path standby_behind": func(in *Input, _ *api.VolumeSummary, _ string) {
 			in.Overview.Nodes[1].Status, in.Overview.Nodes[1].Reachable = nil, false
 		},
 		"bucket_unsafe purge_withheld schedule_failing site_taken_over standby_not_ready volume_not_served:handover": func(in *Input, _ *api.VolumeSummary, id string) {

@@ -52,6 +52,7 @@ var (
 	RecoveryRecords = Feature{"stored recovery checks", level5}
 	Receipts        = Feature{"receipts", level5}
 
+	Rebuild    = Feature{"a rebuild", (*catalog.State).RequireLevel6}
 	MirrorRate = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
 	HostNames  = Feature{"host names", (*catalog.State).RequireLevel6}
 	Revert     = Feature{"reverting a volume", (*catalog.State).RequireLevel6}

@@ -37,7 +37,7 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 	}
 	defer end()
 	if was.Role == catalog.HandingOver || was.Role == catalog.Promoting {
-		return none, errUnfinished(was.Role)
+		return none, errUnfinished(was)
 	}
 	url := location.String()
 	b, err := a.opt.Buckets.OpenReadOnly(ctx, url)

@@ -47,7 +47,7 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 	case "":
 		return none, rules.Conflict(`this site has no standby: run "isergate standby publish" first`)
 	case catalog.Promoting:
-		return none, errUnfinished(role.Role)
+		return none, errUnfinished(role)
 	case catalog.Following:
 		if out, err := a.Standby(ctx); out.HandedOver || err != nil {
 			return out, cmp.Or(err, a.checkRepeatedTo(role, r.To))

@@ -27,7 +27,9 @@ const mayRunAge = 90 * time.Second
 // PromoteSite implements api.StandbyService. It commits the role, claims the next term, restores
 // the volumes, imports the configuration and begins to publish. Each of these can be repeated.
 func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promoted, error) {
-	if r.DryRun {
+	if r.DryRun && r.Rebuild != nil {
+		return api.Promoted{}, rules.Invalid(`a rebuild has no dry run: use "isergate recovery drill"`)
+	} else if r.DryRun {
 		return a.rehearsePromotion(ctx)
 	}
 	out := api.Promoted{Volumes: []api.PromotedVolume{}, Warnings: []string{}}
@@ -37,6 +39,21 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	}
 	defer end()
 	ctx = urgent(ctx)
+	resumed := role.Role == catalog.Promoting
+	if r.Rebuild != nil && resumed && role.Rebuild == uuid.Nil {
+		return out, errUnfinished(role)
+	} else if r.Rebuild != nil && !resumed {
+		if role, err = a.beginRebuild(ctx, role, *r.Rebuild, r.Force); err != nil {
+			return out, fmt.Errorf("nothing was rebuilt: %w", err)
+		} else if role.Rebuild == uuid.Nil {
+			out.Warnings = append(out.Warnings, "the bucket's record is that of this site, so there is nothing to rebuild")
+			return out, nil
+		}
+	}
+	what := "promotion"
+	if role.Rebuild != uuid.Nil {
+		what = "rebuild"
+	}
 	switch role.Role {
 	case "":
 		return out, rules.Conflict(`this site is not a standby: run "isergate standby follow URL" first`)
@@ -56,9 +73,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		return out, rules.Conflict(`nothing was promoted: the active site is running, and reports writes that a promotion would lose. ` +
 			`Run "isergate standby handover" there first, or stop it, or repeat with --force`)
 	}
-	reportAge, resumed := a.follower.Status().ReportAgeSeconds, role.Role == catalog.Promoting
-	site, err := a.readSite(ctx, bucket)
-	if err == nil && !resumed {
+	reportAge := a.follower.Status().ReportAgeSeconds
+	site, err := a.siteToPromote(ctx, bucket, role)
+	if err == nil && role.Role != catalog.Promoting {
 		role, err = a.beginPromotion(ctx, role, url, site, r.Force)
 	}
 	if err == nil {
@@ -77,15 +94,15 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		imported, err = a.opt.SiteConfig.Import(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
 	}
 	if err != nil {
-		err = fmt.Errorf("the promotion is unfinished, with %d of %s taken over, and must be repeated: %w",
-			len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
+		err = fmt.Errorf("the %s is unfinished, with %d of %s taken over, and must be repeated: %w",
+			what, len(out.Volumes)-out.Failed, units.Count(len(out.Volumes), "volume"), err)
 		if len(out.Warnings) > 0 { // a repetition would not give them again
 			err = fmt.Errorf("%w\nWarnings:%s", err, units.Lines(out.Warnings))
 		}
 		return out, err
 	}
 	out.Targets, out.HandedOver = len(site.Export.Targets), site.HandedOver
-	for _, text := range t.unknownVolumes(ctx) {
+	for _, text := range UnknownVolumes(ctx, bucket, site, new(a.opt.Catalog.State())) {
 		out.Warnings = append(out.Warnings, text)
 		a.opt.Events.Emit("warning", "volume_left_out", uuid.Nil, text)
 	}
@@ -105,6 +122,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		out.Warnings = append(out.Warnings, "acknowledged writes may be lost on "+units.Names("volume", lost)+`: see "isergate problem list"`)
 	}
 	active := catalog.Standby{Role: catalog.Publishing, Term: role.Term, Claim: role.Claim}
+	if role.Rebuild != uuid.Nil && site.Term == 0 { // it had no standby
+		active.Role = ""
+	}
 	if len(site.Mirrors) > 0 && len(standby.MirrorsOf(a.opt.Catalog.State().Mirrors, url)) == 0 {
 		active.URL = url
 		out.Warnings = append(out.Warnings, "the former site had "+units.Names("mirror", site.Mirrors)+", but this site has no mirror of "+
@@ -125,8 +145,12 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err := a.changeRole(role, active, nil); err != nil {
 		return out, err
 	}
-	a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
-		units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
+	if role.Rebuild != uuid.Nil {
+		a.finishRebuild(ctx, role, &out)
+	} else {
+		a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
+			units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
+	}
 	out.Warnings = append(out.Warnings, a.publishNow(ctx)...)
 	return out, nil
 }
@@ -186,7 +210,9 @@ func (a *Service) checkCancel(ctx context.Context, role catalog.Standby) error {
 // claim makes the site a standby again if another site's promotion has won.
 func (a *Service) claim(ctx context.Context, b objectstore.Bucket, role catalog.Standby) error {
 	err := standby.Claim(ctx, b, role)
-	if errors.Is(err, standby.ErrTakenOver) {
+	if errors.Is(err, standby.ErrTakenOver) && role.Rebuild != uuid.Nil {
+		return cmp.Or(a.changeRole(role, catalog.Standby{}, nil), error(rules.Conflict("another site has been rebuilt or promoted meanwhile, and takes the volumes over")))
+	} else if errors.Is(err, standby.ErrTakenOver) {
 		return cmp.Or(a.changeRole(role, catalog.Standby{Role: catalog.Following, URL: role.URL}, nil),
 			error(rules.Conflict(`another site has been promoted meanwhile, and this site is its standby: see "isergate standby status"`)))
 	} else if err != nil {

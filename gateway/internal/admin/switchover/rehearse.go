@@ -21,7 +21,7 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 	state := a.opt.Catalog.State()
 	role := state.Standby
 	if role.Role == catalog.HandingOver {
-		return out, errUnfinished(role.Role)
+		return out, errUnfinished(role)
 	} else if role.Role != catalog.Following && role.Role != catalog.Promoting {
 		return out, rules.Conflict(`this site is not a standby: run the command at a site that has run "isergate standby follow URL"`)
 	}
@@ -30,7 +30,7 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 		return out, err
 	}
 	defer b.Close()
-	site, err := a.readSite(ctx, b)
+	site, err := a.siteToPromote(ctx, b, role)
 	if err != nil {
 		return out, err
 	}
@@ -60,7 +60,7 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 		}
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.PromotedVolume) int { return cmp.Compare(x.Name, y.Name) })
-	out.Warnings = append(out.Warnings, t.unknownVolumes(ctx)...)
+	out.Warnings = append(out.Warnings, UnknownVolumes(ctx, b, site, &state)...)
 	return out, ctx.Err()
 }
 

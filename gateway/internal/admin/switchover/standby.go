@@ -29,6 +29,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -43,6 +44,8 @@ type Options struct {
 	Ledger          *health.Ledger
 	Keys            *volumelog.KeyRing
 	Current         func() *config.Config
+	Identity        func() standby.Identity
+	Setup           func() (sitesetup.Setup, error)
 	AdmitMirror     func(s *catalog.State, entry *catalog.Mirror) error
 	FenceVolume     func(ctx context.Context, name string) error
 	ClusterSessions func(ctx context.Context) (api.Gathered[api.Session], error)
@@ -58,6 +61,7 @@ const redirectWait = 5 * time.Second
 type Service struct {
 	opt       Options
 	publisher *standby.Publisher
+	recorder  *standby.Recorder
 	follower  *standby.Follower
 	changing  sync.Mutex  // one change of role at a time
 	running   atomic.Bool // changing is held
@@ -67,6 +71,7 @@ type Service struct {
 func (a *Service) Init(o Options) {
 	a.opt = o
 	a.publisher = standby.NewPublisher(standbySource{a}, a.opt.Keys)
+	a.recorder = a.publisher.NewRecorder(standby.RecorderOptions{Identity: o.Identity, Setup: o.Setup, Event: o.Events.Emit})
 	a.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
 		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger,
@@ -76,13 +81,14 @@ func (a *Service) Init(o Options) {
 	})
 }
 
-// Run publishes or follows, as the site's role says, until ctx ends.
+// Run records, publishes or follows, as the site's role says, until ctx ends.
 func (a *Service) Run(ctx context.Context) {
 	ctx = meter.WithJob(ctx, meter.Standby)
-	var both sync.WaitGroup
-	both.Go(func() { a.publisher.Run(ctx) })
+	var all sync.WaitGroup
+	all.Go(func() { a.publisher.Run(ctx) })
+	all.Go(func() { a.recorder.Run(ctx) })
 	a.follower.Run(ctx)
-	both.Wait()
+	all.Wait()
 }
 
 // Undecided returns the IDs of the problems that Health cannot rule out yet.
@@ -102,6 +108,9 @@ func (a *Service) Health() api.StandbyHealth {
 	state := a.opt.Catalog.State()
 	switch state.Standby.Role {
 	case catalog.Promoting:
+		if state.Standby.Rebuild != uuid.Nil {
+			return api.StandbyHealth{Unfinished: "rebuild", Running: running || a.running.Load()}
+		}
 		return api.StandbyHealth{Unfinished: "promote", Running: running || a.running.Load()}
 	case catalog.HandingOver:
 		return api.StandbyHealth{Unfinished: "handover", Running: running || a.running.Load()}
@@ -159,8 +168,10 @@ func (a *Service) changeRole(was, next catalog.Standby, also func(*catalog.State
 	return err
 }
 
-func errUnfinished(role catalog.Role) error {
-	if role == catalog.Promoting {
+func errUnfinished(site catalog.Standby) error {
+	if site.Rebuild != uuid.Nil {
+		return rules.Conflict(`a rebuild is unfinished: repeat "isergate recovery rebuild"`)
+	} else if site.Role == catalog.Promoting {
 		return rules.Conflict(`a promotion is unfinished: repeat "isergate standby promote"`)
 	}
 	return rules.Conflict(`a handover is unfinished: repeat "isergate standby handover", or cancel it with "isergate standby promote"`)
@@ -242,7 +253,7 @@ func (a *Service) PublishSite(ctx context.Context, r api.PublishSite) (none api.
 	case catalog.Following:
 		return none, rules.Conflict(`this site is a standby: run "isergate standby promote", or "isergate standby stop" first`)
 	case catalog.HandingOver, catalog.Promoting:
-		return none, errUnfinished(was.Role)
+		return none, errUnfinished(was)
 	}
 	next := catalog.Standby{Role: catalog.Publishing, Term: was.Term, Claim: was.Claim}
 	if next.Claim == uuid.Nil {
@@ -342,12 +353,12 @@ func (a *Service) StopStandby(context.Context) error {
 	}
 	defer end()
 	if was.Role == catalog.HandingOver {
-		return errUnfinished(was.Role) // only the bucket has the targets
+		return errUnfinished(was) // only the bucket has the targets
 	} else if was.Role == "" {
 		return nil
 	}
 	next := was
-	if next.Role = ""; was.Role == catalog.Publishing {
+	if next.Role, next.Rebuild = "", uuid.Nil; was.Role == catalog.Publishing {
 		next.URL = ""
 	}
 	if err := a.changeRole(was, next, nil); err != nil {

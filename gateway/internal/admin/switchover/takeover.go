@@ -23,7 +23,7 @@ import (
 // scanWait bounds a promotion's search for volumes that the configuration lacks.
 const scanWait = time.Minute
 
-const unplannedLoss = "the site was promoted without a handover, so writes that had not reached the bucket are lost"
+const unplannedLoss = "the site was taken over without a handover, so writes that had not reached the bucket are lost"
 
 // takeover is one attempt to promote the volumes of a site.
 type takeover struct {
@@ -173,23 +173,23 @@ func (t *takeover) await(ctx context.Context, found []verdict, out *api.Promoted
 	slices.SortFunc(out.Volumes, func(x, y api.PromotedVolume) int { return cmp.Compare(x.Name, y.Name) })
 }
 
-// unknownVolumes warns of each volume in the bucket that neither site lists, and that is not deleted.
+// UnknownVolumes warns of each volume in the bucket that neither site lists, and that is not deleted.
 // It may be newer than the configuration, or belong to a third site, so only an operator restores it.
-func (t *takeover) unknownVolumes(ctx context.Context) (warnings []string) {
+func UnknownVolumes(ctx context.Context, b objectstore.Bucket, site *standby.Site, state *catalog.State) (warnings []string) {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
-	state, published := t.opt.Catalog.State(), map[uuid.UUID]bool{}
-	for _, v := range t.site.Volumes {
+	published := map[uuid.UUID]bool{}
+	for _, v := range site.Volumes {
 		published[v.ID] = true
 	}
-	found, err := volumelog.ScanExcept(ctx, t.bucket, func(id uuid.UUID) bool { return published[id] || state.VolumeByID(id) != nil })
+	found, err := volumelog.ScanExcept(ctx, b, func(id uuid.UUID) bool { return published[id] || state.VolumeByID(id) != nil })
 	if err != nil {
 		return []string{fmt.Sprintf(`cannot search the bucket for volumes that the published configuration lacks: %v; see "isergate bucket inspect"`, err)}
 	}
 	for _, v := range found {
-		if deleted, _ := volumelog.ReadDeletion(ctx, t.bucket, v.ID); deleted == nil { // in doubt it is named
+		if deleted, _ := volumelog.ReadDeletion(ctx, b, v.ID); deleted == nil { // in doubt it is named
 			warnings = append(warnings, fmt.Sprintf("volume %q is in the bucket but not in the published configuration, so it is left out; "+
-				"unless it was deleted or another site serves it, run: isergate volume restore --from %s --volume %s", v.Name, buckets.Quote(t.role.URL), v.ID))
+				"unless it was deleted or another site serves it, run: isergate volume restore --from %s --volume %s", v.Name, buckets.Quote(b.URL()), v.ID))
 		}
 	}
 	return warnings

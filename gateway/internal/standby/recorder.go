@@ -1,0 +1,322 @@
+package standby
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/sitesetup"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	recheckEvery = time.Hour       // between two listings that look for an unchanged record
+	refusedAfter = 5 * time.Minute // until a store that refuses the record is a problem
+	markAttempts = 3               // in a bucket that the site has left, and that may be lost
+)
+
+// RecorderOptions add what a record has beyond the published configuration.
+type RecorderOptions struct {
+	Identity func() Identity
+	Setup    func() (sitesetup.Setup, error)
+	Event    func(severity, kind string, volume uuid.UUID, text string)
+}
+
+// Recorder keeps the site's Record current in each bucket that holds its volumes. It acts on the
+// coordinator of an active site at format level 6, and makes requests only after a change and once an hour.
+type Recorder struct {
+	opt RecorderOptions
+	p   *Publisher
+
+	mu       sync.Mutex // guards copies, their fields below turn, and reported
+	copies   map[Destination]*recordCopy
+	reported bool // site_record_failing is open
+}
+
+// recordCopy is the state of the record in one bucket.
+type recordCopy struct {
+	Destination
+	turn      chan struct{} // a lock; guards the next block
+	stored    *Record       // without its time; nil if unknown
+	key       volumelog.SiteKey
+	masterKey string
+	revision  uint64    // of the catalogue, when it was last compared
+	compared  time.Time // then
+	listed    time.Time
+	failures  int
+	retry     time.Time
+
+	busy    bool
+	refused time.Time // since when the store lists, but does not store
+	err     error
+}
+
+// NewRecorder returns a recorder that does nothing until Run or Store.
+func (p *Publisher) NewRecorder(o RecorderOptions) *Recorder {
+	return &Recorder{opt: o, p: p, copies: map[Destination]*recordCopy{}}
+}
+
+// Run records changes until ctx ends. A slow bucket delays no other.
+func (r *Recorder) Run(ctx context.Context) {
+	var rounds sync.WaitGroup
+	defer rounds.Wait()
+	for backoff.Sleep(ctx, interval) == nil {
+		current, left := r.current(r.p.source.Coordinator())
+		for _, c := range left {
+			rounds.Go(func() { r.leave(ctx, c) })
+		}
+		r.mu.Lock()
+		for _, c := range current {
+			if !c.busy {
+				c.busy = true
+				rounds.Go(func() {
+					_ = r.round(ctx, c, false) // report tells of a lasting failure
+					r.mu.Lock()
+					defer r.mu.Unlock()
+					c.busy = false
+				})
+			}
+		}
+		r.reportLocked(current)
+		r.mu.Unlock()
+	}
+}
+
+// records reports whether a site keeps a record. One that hands over or follows leaves its last one.
+func records(s *catalog.State) bool {
+	return (s.Standby.Role == "" || s.Standby.Role == catalog.Publishing) && s.RequireLevel6("a site record") == nil
+}
+
+// current returns the copies that this node keeps, and those in the buckets that the site has left.
+func (r *Recorder) current(responsible bool) (current, left []*recordCopy) {
+	var wanted []Destination
+	state := r.p.source.State()
+	active := responsible && r.p.source.Ready() == nil && records(&state)
+	if active {
+		wanted = r.p.source.Destinations()
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for d, c := range r.copies {
+		if slices.Contains(wanted, d) {
+			continue
+		}
+		delete(r.copies, d)
+		if active && d.Mirror == "" && !slices.ContainsFunc(wanted, func(x Destination) bool { return x.URL == d.URL }) {
+			left = append(left, c)
+		}
+	}
+	for _, d := range wanted {
+		if r.copies[d] == nil {
+			r.copies[d] = &recordCopy{Destination: d, turn: make(chan struct{}, 1)}
+		}
+		current = append(current, r.copies[d])
+	}
+	return current, left
+}
+
+func (r *Recorder) reportLocked(current []*recordCopy) {
+	i := slices.IndexFunc(current, func(c *recordCopy) bool { return !c.refused.IsZero() && time.Since(c.refused) >= refusedAfter })
+	if i >= 0 && !r.reported {
+		r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(current[i].URL), explain(current[i])))
+	} else if i < 0 && r.reported {
+		r.opt.Event("info", "site_record_stored", uuid.Nil, "the site's record is no longer refused")
+	}
+	r.reported = i >= 0
+}
+
+// explain leaves out the store's own words, which may quote a mirror's access key.
+func explain(c *recordCopy) string {
+	if errors.Is(c.err, errSetup) {
+		return c.err.Error()
+	}
+	location, _ := objectstore.ParseURL(c.URL) // it has been opened
+	return location.Explain(c.err)
+}
+
+// Store writes the record to the bucket at url now, on any node, and then deletes that of a site which
+// this one has taken over.
+func (r *Recorder) Store(ctx context.Context, url string, former uuid.UUID) error {
+	all := r.p.source.Destinations()
+	i := slices.IndexFunc(all, func(d Destination) bool { return d.URL == url })
+	if i < 0 {
+		return nil
+	}
+	c := &recordCopy{Destination: all[i], turn: make(chan struct{}, 1)}
+	err := r.round(ctx, c, true)
+	if errors.Is(err, volumelog.ErrSiteKeyTaken) { // by the coordinator
+		err = r.round(ctx, c, true)
+	}
+	if err != nil || c.stored == nil || former == c.stored.Site {
+		return err
+	}
+	b, err := r.p.source.Open(ctx, c.Destination)
+	if err != nil {
+		return err
+	}
+	l, err := list(ctx, b)
+	return cmp.Or(err, l.remove(ctx, b, recordName(former)))
+}
+
+func (l listing) remove(ctx context.Context, b objectstore.Bucket, name string) error {
+	var keys []string
+	for _, k := range l {
+		if k.Name == name && len(keys) < 1000 {
+			keys = append(keys, k.String())
+		}
+	}
+	if len(keys) == 0 {
+		return nil
+	}
+	return b.Delete(ctx, keys...)
+}
+
+var errSetup = errors.New("cannot read the site's shared files")
+
+// build returns the record of a catalogue, without its time, or nil if the bucket has none of its volumes.
+func (r *Recorder) build(state *catalog.State, d Destination) (*Record, error) {
+	record := &Record{Config: *r.p.Config(state, d), Identity: r.opt.Identity()}
+	if len(record.Volumes) == 0 {
+		return nil, nil
+	}
+	if state.Standby.Role == catalog.Publishing {
+		record.Publishes = state.Standby.Term
+	}
+	if r.p.keys.Current() == "" {
+		return record, nil
+	}
+	setup, err := r.opt.Setup()
+	if err != nil { // the rest is still worth storing
+		return record, fmt.Errorf("%w: %w", errSetup, err)
+	}
+	record.Setup = &setup
+	return record, nil
+}
+
+func (r *Recorder) round(ctx context.Context, c *recordCopy, now bool) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	release, err := take(ctx, c.turn)
+	if err != nil {
+		return err
+	}
+	defer release()
+	state, masterKey := r.p.source.State(), r.p.keys.Current()
+	unchanged := c.failures == 0 && state.Revision == c.revision && masterKey == c.masterKey && time.Since(c.compared) < heartbeat
+	if !now && (unchanged || time.Now().Before(c.retry)) {
+		return nil
+	}
+	reachable, err := r.update(ctx, c, &state, masterKey)
+	if c.revision, c.compared = state.Revision, time.Now(); err == nil {
+		c.failures, c.masterKey = 0, masterKey
+	} else {
+		c.failures++
+		c.retry = time.Now().Add(min(interval<<min(c.failures-1, 5), heartbeat))
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if c.err = err; err == nil || !reachable || objectstore.Classify(err) == objectstore.ClassFull { // those have their own problems
+		c.refused = time.Time{}
+	} else if c.refused.IsZero() {
+		c.refused = time.Now()
+	}
+	return err
+}
+
+// update reads the catalogue again after the listing, as writeConfig does. It deletes only a record
+// that this process has stored: a node that has left its cluster has the same site ID, and no volumes.
+func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.State, masterKey string) (reachable bool, _ error) {
+	record, incomplete := r.build(state, c.Destination)
+	same := reflect.DeepEqual(record, c.stored) && (record == nil || masterKey == c.masterKey)
+	if same && (record == nil || time.Since(c.listed) < recheckEvery) {
+		return true, incomplete
+	}
+	b, err := r.p.source.Open(ctx, c.Destination)
+	if err != nil {
+		return false, err
+	}
+	l, err := list(ctx, b)
+	if err != nil {
+		return false, err
+	}
+	name := recordName(r.opt.Identity().Site)
+	if c.listed = time.Now(); same && l.newest(name) == c.key {
+		return true, incomplete
+	}
+	if err := r.p.source.Refresh(); err != nil {
+		return false, err
+	}
+	if *state = r.p.source.State(); !records(state) || !slices.Contains(r.p.source.Destinations(), c.Destination) {
+		return false, errRoleChanged
+	}
+	if record, incomplete = r.build(state, c.Destination); record == nil {
+		err = l.remove(ctx, b, name)
+	} else {
+		dated := *record
+		dated.Time = time.Now().UTC()
+		c.key, err = l.replace(ctx, b, name, recordTerm, dated, r.p.keys)
+	}
+	if err != nil {
+		c.listed = time.Time{} // the request may have taken effect
+		return true, err
+	}
+	c.stored, c.masterKey = record, masterKey
+	return true, incomplete
+}
+
+// leave marks the record in a bucket whose volumes have moved, or deletes it if they were deleted.
+func (r *Recorder) leave(ctx context.Context, c *recordCopy) {
+	release, err := take(ctx, c.turn)
+	if err != nil {
+		return
+	}
+	defer release()
+	if c.stored == nil {
+		return
+	}
+	state, movedTo := r.p.source.State(), ""
+	for _, v := range c.stored.Volumes {
+		if entry := state.VolumeByID(v.ID); entry != nil && entry.Bucket != c.URL {
+			movedTo = entry.Bucket
+		}
+	}
+	pause := backoff.New(interval, heartbeat)
+	for range markAttempts {
+		if r.markLeft(ctx, c, movedTo) == nil || pause.Wait(ctx) != nil {
+			return
+		}
+	}
+}
+
+func (r *Recorder) markLeft(ctx context.Context, c *recordCopy, movedTo string) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
+	b, err := r.p.source.Open(ctx, c.Destination)
+	if err != nil {
+		return err
+	}
+	l, err := list(ctx, b)
+	name := recordName(c.stored.Site)
+	returned := slices.ContainsFunc(r.p.source.Destinations(), func(d Destination) bool { return d.URL == c.URL })
+	switch {
+	case err != nil || returned || l.newest(name).Term == 0:
+		return err
+	case movedTo == "":
+		return l.remove(ctx, b, name)
+	}
+	marked := *c.stored
+	marked.MovedTo, marked.Time = movedTo, time.Now().UTC()
+	_, err = l.replace(ctx, b, name, recordTerm, marked, r.p.keys)
+	return err
+}

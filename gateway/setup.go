@@ -1,0 +1,102 @@
+package gateway
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"slices"
+
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/identity"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/sitesetup"
+)
+
+// SiteSetup is what a new node takes over from its site. It is a secret.
+type SiteSetup struct {
+	Settings string            `json:"settings"` // YAML, without a node's name, addresses and paths
+	Files    map[string][]byte `json:"files"`    // by their name in the configuration's directory
+	// Replaced is the node that the new one will replace, or nil.
+	Replaced *api.ClusterNode `json:"replaced,omitempty"`
+	// JoinToken admits the node at its first start.
+	JoinToken string `json:"-"`
+}
+
+// FetchSiteSetup uses up a token that was made with api.NewToken.Keys. address is the new node's
+// cluster address. replace names a node that is down, or is empty.
+func FetchSiteSetup(ctx context.Context, token, address, replace string) (s SiteSetup, _ error) {
+	if t, err := identity.ParseToken(token); err == nil && isLoopback(address) && !isLoopback(t.Addresses[0]) {
+		return s, rules.Invalid("the other nodes cannot reach %s: give this machine's address with --address", address)
+	}
+	h, err := cluster.FetchHandout(ctx, token, replace)
+	switch {
+	case errors.Is(err, identity.ErrToken):
+		return s, rules.Invalid(`invalid or truncated token: create one with "isergate cluster token --keys" on a node of the site`)
+	case errors.Is(err, meta.ErrRefused):
+		return s, rules.Conflict("the site refused this node: %w", err)
+	case err != nil:
+		return s, api.Errorf(api.CodeUnavailable, "cannot get the site's settings: %w", err)
+	}
+	s.JoinToken = h.Token
+	return s, json.Unmarshal(h.Setup, &s)
+}
+
+func isLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address)
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+// bucketAccess are the files that whoever reads the site's record has already. Old copies of them could
+// only override the current ones.
+var bucketAccess = []string{sitesetup.MasterKey, sitesetup.Credentials, sitesetup.Environment}
+
+func (n *Node) recordedSetup() (sitesetup.Setup, error) { return n.sharedSetup(bucketAccess...) }
+
+// sharedSetup reads the shared part of this node's configuration, as a restart would use it.
+func (n *Node) sharedSetup(omitted ...string) (sitesetup.Setup, error) {
+	c := n.current()
+	dir, text := c.Source()
+	d, err := sitesetup.Parse(text)
+	if err != nil {
+		return sitesetup.Setup{}, err
+	}
+	d.Set("bucket.url", c.Bucket.URL) // it may come from a flag
+	paths := map[string]string{
+		sitesetup.MasterKey: c.Encryption.KeyFile, sitesetup.APIToken: c.API.TokenFile,
+		sitesetup.AuthorityKey: c.API.AuthorityKey, sitesetup.WebhookToken: c.Webhook.TokenFile,
+	}
+	return sitesetup.Extract(d, func(name, _ string) ([]byte, error) {
+		switch path := paths[name]; {
+		case slices.Contains(omitted, name):
+			return nil, nil
+		case path != "":
+			return textfile.Read(path)
+		case sitesetup.FileKeys[name] != "" || dir == "":
+			return nil, nil
+		}
+		return textfile.Read(filepath.Join(dir, name))
+	})
+}
+
+// handOutSetup implements cluster.SetupFunc.
+func (n *Node) handOutSetup(replaced *meta.Node) ([]byte, error) {
+	shared, err := n.sharedSetup()
+	if err != nil {
+		return nil, fmt.Errorf("node %s cannot read the files to hand out: %w; give them the group isergate and the mode 640", n.cfg.NodeName(), err)
+	}
+	s := SiteSetup{Settings: shared.Settings, Files: shared.Files}
+	if x := replaced; x != nil {
+		s.Replaced = &api.ClusterNode{ID: x.ID.String(), Name: n.monitor.OwnName(x.ID), Address: x.Address, Zone: x.Zone, Witness: x.Witness}
+	}
+	n.audit.Record(api.AuditEntry{Principal: "@join-token", Role: api.RoleAdmin, Action: "fetchSiteKeys", Outcome: "ok"})
+	n.events.Emit("info", "keys_handed_out", uuid.Nil, "a new node has fetched the site's settings and keys")
+	return json.Marshal(s)
+}
