@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -29,6 +28,7 @@ func (c *cli) cluster() *cobra.Command {
 				return err
 			}
 			c.warnOtherBucket(ctx, node)
+			c.warnAfterJoin(ctx, node, s)
 			var note string
 			if len(s.Nodes) == 1 {
 				volumes, _ := node.Volumes(ctx) // the cluster exists, with or without the note
@@ -45,8 +45,9 @@ func (c *cli) cluster() *cobra.Command {
 	}
 	begin := &cobra.Command{
 		Use: "init", Short: "Create a cluster with this gateway as its first node, keeping its volumes", Args: cobra.NoArgs,
-		RunE: enter("Cluster created. For each additional node, run: isergate cluster token", func(ctx context.Context, node *api.Client, _ []string) error { return node.InitCluster(ctx) }),
+		RunE: enter("Cluster created. For each additional node, run: isergate cluster token --keys", func(ctx context.Context, node *api.Client, _ []string) error { return node.InitCluster(ctx) }),
 	}
+	var replace string
 	join := &cobra.Command{
 		Use: "join TOKEN|-", Short: "Join the cluster that issued the token (- reads the token from standard input)", Args: cobra.ExactArgs(1),
 		RunE: enter("This node has joined.", func(ctx context.Context, node *api.Client, args []string) error {
@@ -58,21 +59,31 @@ func (c *cli) cluster() *cobra.Command {
 				}
 				token = string(text)
 			}
-			return node.JoinCluster(ctx, api.JoinCluster{Token: cleanToken([]byte(token))})
+			return node.JoinCluster(ctx, api.JoinCluster{Token: cleanToken([]byte(token)), Replace: replace})
 		}),
 	}
+	join.Flags().StringVar(&replace, "replace", "", "drain and remove this dead `NODE`")
 	var valid time.Duration
-	var reusable bool
+	var reusable, keys bool
 	token := &cobra.Command{
 		Use: "token", Short: "Print a join token", Args: cobra.NoArgs,
-		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			t, err := node.NewToken(ctx, api.NewToken{ValidSeconds: valid.Seconds(), Reusable: reusable})
-			if err != nil {
-				return err
-			}
-			return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
-		}),
+		Long: `Print a token that admits a node to this cluster.
+
+With --keys, "isergate init --join" also fetches the site's settings, master keys and S3 keys with it.
+Such a token works once, within 10 minutes, and only a node's own socket issues it.`,
 	}
+	token.RunE = c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
+		r := api.NewToken{ValidSeconds: valid.Seconds(), Reusable: reusable, Keys: keys}
+		if keys && !token.Flags().Changed("valid") {
+			r.ValidSeconds = 0
+		}
+		t, err := node.NewToken(ctx, r)
+		if err != nil {
+			return err
+		}
+		return c.print(t, func(w io.Writer) { fmt.Fprintln(w, t.Token) })
+	})
+	token.Flags().BoolVar(&keys, "keys", false, "for \"isergate init --join\": also hand out the site's settings and keys")
 	token.Flags().Var(newDuration(&valid, time.Hour), "valid", "lifetime of the token")
 	token.Flags().BoolVar(&reusable, "reusable", false, "allow any number of nodes to join with the token")
 	list := &cobra.Command{
@@ -121,8 +132,8 @@ func (c *cli) cluster() *cobra.Command {
 		transfer, c.clusterRotateAuthority(), c.clusterRecover(), c.clusterLeave())
 	g.Long = `Manage a cluster that replicates volumes across nodes.
 
-Start each gateway with --cluster-listen ADDR:PORT and the same --bucket. On the first, run "isergate cluster init", then
-"isergate cluster token" for each additional node. On that node, run "isergate cluster join TOKEN".`
+On the first node, run "isergate cluster init". On each additional machine, pass the output of "isergate cluster token --keys"
+to "isergate init --join -". A gateway that is already configured, with the same bucket and keys, joins with "isergate cluster join".`
 	return g
 }
 
@@ -150,6 +161,22 @@ func (c *cli) warnOtherBucket(ctx context.Context, node *api.Client) {
 		return
 	}
 	c.warn("volumes created on this node will use %s, but the cluster's volumes use %s: start all nodes with the same --bucket", s.Bucket.URL, volumes[0].Bucket)
+}
+
+// warnAfterJoin names a dead member at this node's address, and the settings in which the nodes differ.
+func (c *cli) warnAfterJoin(ctx context.Context, node *api.Client, s api.Cluster) {
+	self := slices.IndexFunc(s.Nodes, func(n api.ClusterNode) bool { return n.Self })
+	for _, n := range s.Nodes {
+		if self >= 0 && !n.Self && n.Address == s.Nodes[self].Address {
+			c.warn("node %[1]s has the same address, and keeps its replicas: run \"isergate cluster drain %[1]s --wait 1h\" and \"isergate cluster remove %[1]s\"", shortID(n.ID))
+		}
+	}
+	health, _ := node.Health(ctx) // the node has joined, with or without the warning
+	for _, p := range health.Problems {
+		if p.Code == api.ProblemSettingsDiffer {
+			c.warn("%s %s", p.Summary, p.Advice())
+		}
+	}
 }
 
 // joinStall is how long init and join wait without seeing progress.
@@ -347,25 +374,7 @@ func printCluster(w io.Writer, s api.Cluster) {
 	if s.PeersUnreachable != "" {
 		fmt.Fprintln(w, "Unreachable peers:", s.PeersUnreachable)
 	}
-	if leases := unequalLeases(s.Nodes); leases != nil {
-		fmt.Fprintf(w, "The nodes differ in cluster.lease, and so in their failover times: %s.\n", list(leases))
-	}
 	if s.RotatingAuthority {
 		fmt.Fprintln(w, "Certificate authority rotation in progress; it completes when every node is online or removed.")
 	}
-}
-
-// unequalLeases lists the leases of the nodes that are up, unless they are all the same.
-func unequalLeases(nodes []api.ClusterNode) (leases []string) {
-	lengths := map[float64]bool{}
-	for _, n := range nodes {
-		if n.Alive && n.LeaseSeconds > 0 {
-			lengths[n.LeaseSeconds] = true
-			leases = append(leases, fmt.Sprintf("%s has %gs", cmp.Or(n.Name, shortID(n.ID)), n.LeaseSeconds))
-		}
-	}
-	if len(lengths) < 2 {
-		return nil
-	}
-	return leases
 }

@@ -56,15 +56,3 @@ func TestUsableNodes(t *testing.T) {
 		}
 	}
 }
-
-func TestClusterListShowsUnequalLeases(t *testing.T) {
-	nodes := []api.ClusterNode{{Name: "a", Alive: true, LeaseSeconds: 4}, {Name: "b", Alive: true, LeaseSeconds: 4}, {Name: "down", LeaseSeconds: 1}}
-	if got := unequalLeases(nodes); got != nil {
-		t.Errorf("equal leases: %q", got)
-	}
-	nodes[1].LeaseSeconds = 1.5
-	var out strings.Builder
-	if printCluster(&out, api.Cluster{Member: true, Nodes: nodes}); !strings.Contains(out.String(), "a has 4s, b has 1.5s.") {
-		t.Error(out.String())
-	}
-}

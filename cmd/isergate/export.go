@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -19,7 +20,9 @@ func (c *cli) configExport() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "export [FILE]", Short: "Save targets, LUN maps, ACLs and volume policies as JSON", Args: cobra.MaximumNArgs(1),
 		Long: `Save targets, LUN maps, ACLs and volume policies to FILE, or to standard output. CHAP secrets are
-included only with --passphrase-file, which encrypts them. Keep the export outside the site.`,
+included only with --passphrase-file, which encrypts them.
+
+To rebuild a lost site, you need no export: see "isergate recovery rebuild".`,
 	}
 	passphraseFile := cmd.Flags().String("passphrase-file", "", "file with a passphrase of at least 12 bytes")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -40,6 +43,7 @@ included only with --passphrase-file, which encrypts them. Keep the export outsi
 		if export.Secrets == nil && slices.ContainsFunc(export.Targets, usesCHAP) {
 			c.warn("CHAP secrets are not included: export them with --passphrase-file")
 		}
+		c.warnOfUnexported(ctx, node)
 		for _, t := range export.Targets {
 			for _, acl := range t.ACLs {
 				if acl.Rotating && export.Secrets != nil {
@@ -61,6 +65,20 @@ included only with --passphrase-file, which encrypts them. Keep the export outsi
 		return c.done("Exported %s and %s to %s.", units.Count(len(export.Volumes), "volume"), units.Count(len(export.Targets), "target"), args[0])
 	})
 	return cmd
+}
+
+// warnOfUnexported names what only a rebuild from the bucket brings back.
+func (c *cli) warnOfUnexported(ctx context.Context, node *api.Client) {
+	var missing []string
+	if mirrors, _ := node.Mirrors(ctx); len(mirrors) > 0 { // an older release has none
+		missing = append(missing, units.Count(len(mirrors), "mirror"))
+	}
+	if tokens, _ := node.AccessTokens(ctx); len(tokens) > 0 {
+		missing = append(missing, units.Count(len(tokens), "API token"))
+	}
+	if missing != nil {
+		c.warn(`the export leaves out %s: "isergate recovery rebuild" brings those back if the site has a master key`, strings.Join(missing, " and "))
+	}
 }
 
 func usesCHAP(t api.ExportedTarget) bool {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -13,10 +12,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-	"go.yaml.in/yaml/v3"
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway"
@@ -24,258 +23,180 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/sitesetup"
 )
 
 // setup is one run of "isergate init".
 type setup struct {
-	dir, from, address, credentialsFile string
+	*cli
+	flags *pflag.FlagSet
 
-	values  map[string]*string // by configuration key
-	ports   map[string]*uint16 // by listener
-	keys    api.MirrorCredentials
-	witness bool
+	dir, address, clusterAddress, credentialsFile string
+	from, join, replace, site                     string
+	masterKeys                                    config.Encryption
+	assignments                                   []string
+	ports                                         map[string]*uint16 // by listener
+	keys                                          api.MirrorCredentials
+	witness                                       bool
+
+	shared  gateway.SiteSetup // empty for the first node of a new site
+	origin  string            // of shared
 	created []string
-	priced  string // which prices were chosen, and why
+	priced  string // where the prices come from
+}
+
+// keyFlags are the flags that set one configuration key. A further node has its site's values for defaults.
+var keyFlags = []struct{ key, flag, value, usage string }{
+	{"name", "name", "", "node name (default: host name)"},
+	{"data_dir", "data-dir", packagedHome, "data directory"},
+	{"bucket.url", "bucket", "", "bucket URL"},
+	{"bucket.sse", "sse", "", "server-side encryption: AES256 or aws:kms"},
+	{"cluster.zone", "zone", "", "failure domain"},
+	{"cache.journal", "journal", "4GiB", "journal size"},
+	{"cache.journal_dir", "journal-dir", "", "separate journal directory"},
+	{"cache.read_cache", "read-cache", "4GiB", "read cache size"},
+	{"cache.read_cache_dir", "read-cache-dir", "", "separate read cache directory"},
+	{"webhook.url", "webhook", "", "URL that receives problems"},
 }
 
 func (c *cli) initNode() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "init", Short: "Check the disks and the bucket, and configure this node", Args: cobra.NoArgs,
-		Long: `Write a node's configuration, S3 keys, master key, API token and self-signed API certificate.
+		Long: `Check the disks and the bucket, and write this node's configuration, keys and certificates.
+
+With --bucket, it sets up the first node of a site, with a new master key and certificate authority.
+With --join, it fetches the settings and keys from a running node, and joins its cluster at the first start.
+With --bucket and --key-file, it reads those of a lost site from the bucket, for "isergate recovery rebuild".
+Without these flags, it asks.
+
 It also records the mount points of the directories: the node does not start while one is unmounted.
-It sets the prices, and how often the scrub reads all data, for the kind of store.
-Without --bucket or --from, it asks. If a check fails, it leaves no files. It overwrites nothing:
-existing keys are used, and the package's unused sample is renamed.`,
+If a check fails, it leaves no files. It overwrites nothing: existing keys are used, and the package's
+unused sample is renamed.`,
+		Example: `  isergate init --address 10.0.0.1 --bucket 's3://my-bucket/site1?region=eu-central-1' --set memory=4GiB
+  ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2
+  ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2 --replace gw2`,
 	}
-	s, flags := &setup{values: map[string]*string{}, ports: map[string]*uint16{}}, cmd.Flags()
-	flags.StringVar(&s.dir, "dir", filepath.Dir(packagedConfig), "directory to write to")
-	flags.StringVar(&s.from, "from", "", "for a further node: a copy of the first node's --dir")
-	flags.StringVar(&s.address, "address", "127.0.0.1", "this node's address for hosts and peers")
-	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
-	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
-	for _, f := range []struct{ key, flag, value, usage string }{
-		{"bucket.url", "bucket", "", "bucket URL"},
-		{"bucket.sse", "sse", "", "server-side encryption: AES256 or aws:kms"},
-		{"name", "name", "", "node name (default: host name)"},
-		{"cluster.zone", "zone", "", "failure domain"},
-		{"data_dir", "data-dir", packagedHome, "data directory"},
-		{"cache.journal", "journal", "4GiB", "journal size"},
-		{"cache.journal_dir", "journal-dir", "", "separate journal directory"},
-		{"cache.read_cache", "read-cache", "4GiB", "read cache size"},
-		{"cache.read_cache_dir", "read-cache-dir", "", "separate read cache directory"},
-		{"webhook.url", "webhook", "", "URL that receives problems"},
-	} {
-		s.values[f.key] = flags.String(f.flag, f.value, f.usage)
-	}
-	for name, port := range map[string]uint16{"portal": 3260, "cluster": 3262, "api": 8443, "dashboard": 8444, "metrics": 9326} {
-		s.ports[name] = flags.Uint16(name+"-port", port, "`PORT` to listen on")
-	}
+	s := c.newSetup(cmd.Flags())
+	cmd.MarkFlagsMutuallyExclusive("join", "from", "key-file", "key-command")
 	cmd.RunE = c.does(func(ctx context.Context, _ []string) (err error) {
 		if s.dir, err = filepath.Abs(s.dir); err != nil {
 			return err
 		}
 		file := s.path("isergate.yaml")
 		if exists(file) && !unusedSample(file) {
-			return fmt.Errorf("%s exists, and init overwrites nothing: edit it, or use another --dir", file)
+			return s.errConfigured(file)
 		}
-		if *s.values["bucket.url"] == "" && s.from == "" {
-			if err := s.interview(ctx, cmd.InOrStdin(), c.stderr, flags); err != nil {
+		asks := s.value("bucket") == "" && s.from == "" && !s.flags.Changed("join") && !s.assigns("bucket.url")
+		if asks {
+			if err := s.interview(ctx, cmd.InOrStdin()); err != nil {
 				return err
 			}
 		}
-		if err := c.configure(ctx, s, file); err != nil {
+		if err := s.configure(ctx, cmd.InOrStdin(), file); err != nil {
 			for _, path := range s.created {
 				_ = os.Remove(path)
 			}
+			if asks {
+				c.note("to retry with the same answers, run: %s", s.commandLine())
+			}
 			return err
 		}
-		start := "systemctl enable --now isergate"
-		if file != packagedConfig {
-			start = "isergate serve --config " + file
-			if exists(s.path("credentials")) {
-				start = "AWS_SHARED_CREDENTIALS_FILE=" + s.path("credentials") + " " + start
-			}
-		}
-		return c.print(map[string]string{"config": file, "prices": s.priced}, func(w io.Writer) {
-			fmt.Fprintf(w, "Wrote %s. Remote clients need api.crt and api.token from that directory.\n", file)
-			fmt.Fprintln(w, s.priced)
-			fmt.Fprintf(w, "Keep a copy of master.key outside the site: encrypted volumes are lost without it.\nStart the node: %s\n", start)
-		})
+		return c.print(map[string]string{"config": file, "prices": s.priced}, func(w io.Writer) { s.printNextSteps(w, file) })
 	})
 	return cmd
 }
 
-// interview asks for the flags that were not given.
-func (s *setup) interview(ctx context.Context, in io.Reader, out io.Writer, flags *pflag.FlagSet) (err error) {
-	lines := bufio.NewScanner(in)
-	ask := func(question, usual string) string {
-		if err != nil {
-			return ""
-		}
-		fmt.Fprintf(out, "%s [%s]: ", question, cmp.Or(usual, "none"))
-		read := make(chan bool, 1)
-		go func() { read <- lines.Scan() }()
-		select {
-		case <-ctx.Done():
-			err = ctx.Err()
-		case ok := <-read:
-			if ok {
-				return cmp.Or(cleanToken(lines.Bytes()), usual)
-			}
-			err = api.Errorf(api.CodeInvalid, "the input ended: answer every question, or use --bucket or --from")
-		}
-		fmt.Fprintln(out)
-		return ""
+func (c *cli) newSetup(flags *pflag.FlagSet) *setup {
+	s := &setup{cli: c, flags: flags, ports: map[string]*uint16{}}
+	flags.StringVar(&s.dir, "dir", filepath.Dir(packagedConfig), "directory to write to")
+	flags.StringVar(&s.join, "join", "", "for a further node: a `TOKEN` of \"isergate cluster token --keys\", or - to read it from standard input")
+	flags.StringVar(&s.replace, "replace", "", "with --join: take the name, zone and role of this dead `NODE`, and remove it")
+	flags.StringVar(&s.from, "from", "", "instead of --join: a copy of another node's --dir; join with \"isergate cluster join\"")
+	flags.StringVar(&s.masterKeys.KeyFile, "key-file", "", "use these master keys, and the settings of the site that the bucket holds")
+	flags.StringVar(&s.masterKeys.KeyCommand, "key-command", "", "like --key-file, with a shell command that prints the keys")
+	flags.StringVar(&s.site, "site", "", "with --key-file: the site's `ID`, if the bucket holds several")
+	flags.StringVar(&s.address, "address", "127.0.0.1", "this node's address for hosts and peers")
+	flags.StringVar(&s.clusterAddress, "cluster-address", "", "a separate address for replication between the nodes")
+	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
+	flags.StringArrayVar(&s.assignments, "set", nil, "set any configuration key, as `KEY=VALUE`; may be repeated")
+	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
+	for _, f := range keyFlags {
+		flags.String(f.flag, f.value, f.usage)
 	}
-	for _, name := range []string{"from", "bucket", "address", "zone", "data-dir", "journal", "journal-dir", "read-cache", "read-cache-dir"} {
-		if f := flags.Lookup(name); !f.Changed && (name != "bucket" || s.from == "") {
-			_ = f.Value.Set(ask(f.Usage, f.DefValue)) // a string flag takes any text
+	for name, port := range map[string]uint16{"portal": 3260, "cluster": 3262, "api": 8443, "dashboard": 8444, "metrics": 9326} {
+		s.ports[name] = flags.Uint16(name+"-port", port, "`PORT` to listen on")
+	}
+	return s
+}
+
+func (s *setup) value(flag string) string { return s.flags.Lookup(flag).Value.String() }
+
+func (s *setup) assigns(key string) bool {
+	return slices.ContainsFunc(s.assignments, func(a string) bool { return strings.HasPrefix(a, key+"=") })
+}
+
+func (s *setup) errConfigured(file string) error {
+	if s.join == "" {
+		return fmt.Errorf("%s exists, and init overwrites nothing: edit it, or use another --dir", file)
+	}
+	return fmt.Errorf(`%s exists, and init overwrites nothing. If it has this site's settings and keys, start the node, and unless it joins by itself, `+
+		`run "isergate cluster join - [--replace NODE]". Otherwise stop the node and move %s aside`, file, s.dir)
+}
+
+func (s *setup) printNextSteps(w io.Writer, file string) {
+	start := "systemctl enable --now isergate"
+	if file != packagedConfig {
+		start = "isergate serve --config " + file
+		if exists(s.path(sitesetup.Credentials)) {
+			start = "AWS_SHARED_CREDENTIALS_FILE=" + s.path(sitesetup.Credentials) + " " + start
 		}
 	}
-	if !strings.HasPrefix(*s.values["bucket.url"], "s3:") || s.credentialsFile != "" || exists(s.path("credentials")) || credentialsInEnvironment() {
+	trusted := "api.crt"
+	if exists(s.path("ca.pem")) {
+		trusted = "ca.pem"
+	}
+	fmt.Fprintf(w, "Wrote %s. Remote clients need %s and api.token from that directory.\n%s\n", file, trusted, s.priced)
+	if s.origin == "" {
+		fmt.Fprintln(w, "Keep a copy of master.key outside the site: encrypted volumes and a rebuild of the site need it.")
+	}
+	fmt.Fprintln(w, "Start the node:", start)
+	switch {
+	case s.shared.Replaced != nil:
+		fmt.Fprintf(w, "It then replaces node %s. Start it within a day, and wait for it with: isergate status --wait 1h --check\n", s.shared.Replaced.Name)
+	case s.join != "":
+		fmt.Fprintln(w, "It then joins the cluster. Start it within a day.")
+	case s.origin != "" && s.from == "":
+		fmt.Fprintln(w, "If the site is lost, then run: isergate recovery rebuild")
+	}
+}
+
+// configure writes the configuration last, once every check has passed. The checks that need nothing
+// of the site come first, so that a typing error does not use up the token.
+func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) error {
+	if err := s.checkFlags(); err != nil {
+		return api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	if err := os.MkdirAll(s.dir, 0o755); err != nil || unix.Access(s.dir, unix.W_OK) != nil {
+		return fmt.Errorf("cannot write to %s: run as root, or use another --dir", s.dir)
+	}
+	if err := s.fetchShared(ctx, stdin); err != nil {
 		return err
 	}
-	if s.keys.AccessKeyID = ask("S3 access key, unless the machine has a role", ""); s.keys.AccessKeyID != "" {
-		defer hideTyping(in)()
-		s.keys.SecretAccessKey = ask("S3 secret key", "")
+	if err := s.useBucketAccess(file); err != nil {
+		return err
 	}
-	return err
-}
-
-// hideTyping turns off the echo of a terminal.
-func hideTyping(in io.Reader) (restore func()) {
-	if f, ok := in.(*os.File); ok {
-		if old, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS); err == nil {
-			quiet := *old
-			quiet.Lflag = quiet.Lflag&^unix.ECHO | unix.ECHONL
-			_ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, &quiet)
-			return func() { _ = unix.IoctlSetTermios(int(f.Fd()), unix.TCSETS, old) }
-		}
+	if err := s.readRecorded(ctx); err != nil {
+		return err
 	}
-	return func() {}
-}
-
-func (s *setup) listenAddress(listener string) string {
-	host := s.address
-	if listener == "dashboard" {
-		host = "127.0.0.1"
-	}
-	return net.JoinHostPort(host, fmt.Sprint(*s.ports[listener]))
-}
-
-// document returns the text of the configuration.
-func (s *setup) document() ([]byte, error) {
-	type section = map[string]any
-	for name, port := range s.ports {
-		if *port == 0 {
-			return nil, fmt.Errorf("--%s-port: invalid port 0: use 1 to 65535", name)
-		}
-	}
-	at := s.listenAddress
-	shared := struct{ Bucket, Webhook, Cluster, Cost, Scrub section }{}
-	if s.from != "" {
-		text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
-		if err == nil {
-			err = yaml.Unmarshal(text, &shared)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("--from: %w", err)
-		}
-	}
-	if *s.values["bucket.url"] == "" && shared.Bucket["url"] == nil {
-		return nil, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
-	}
-	if shared.Cluster["listen"] == at("cluster") {
-		return nil, fmt.Errorf("--address: the node in %s has %s too: give this node's own address, or other ports", s.from, s.address)
-	}
-	all := section{
-		"portals": []string{at("portal")}, "bucket": shared.Bucket, "webhook": shared.Webhook,
-		"api":        section{"listen": at("api"), "tls_cert": s.path("api.crt"), "tls_key": s.path("api.key"), "token_file": s.path("api.token")},
-		"cluster":    section{"listen": at("cluster")},
-		"metrics":    section{"listen": at("metrics"), "no_volume_histograms": true},
-		"dashboard":  section{"listen": at("dashboard")},
-		"encryption": section{"key_file": s.path("master.key")},
-	}
-	s.choosePrices(all, shared.Cost, shared.Scrub)
-	if s.witness {
-		all["cluster"].(section)["witness"] = true
-	}
-	for key, given := range s.values {
-		value, into := *given, all
-		if value == "" {
-			continue
-		}
-		if strings.HasSuffix(key, "_dir") && !strings.HasPrefix(value, "~") {
-			var err error
-			if value, err = filepath.Abs(value); err != nil {
-				return nil, err
-			}
-		}
-		if name, rest, nested := strings.Cut(key, "."); nested {
-			if into, _ = all[name].(section); into == nil {
-				into = section{}
-			}
-			all[name], key = into, rest
-		}
-		into[key] = value
-	}
-	return yaml.Marshal(all)
-}
-
-// configure writes the configuration last, once every check has passed.
-func (c *cli) configure(ctx context.Context, s *setup, file string) error {
-	text, err := s.document()
+	text, settings, err := s.document()
 	if err != nil {
 		return api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	listener, err := net.Listen("tcp", net.JoinHostPort(s.address, "0"))
-	if err == nil {
-		defer listener.Close()
-	}
-	if err != nil || listener.Addr().(*net.TCPAddr).IP.IsUnspecified() {
-		return api.Errorf(api.CodeInvalid, `--address: cannot listen on %q: give one that "ip address" shows, without a port`, s.address)
-	}
-	settings, _, faults := config.Parse(text)
-	if faults = append(faults, settings.Complete()...); len(faults) > 0 {
-		return api.Errorf(api.CodeInvalid, "%s: %s", faults[0].Key, faults[0].Text)
-	}
-	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
-		if l, err := net.Listen("tcp", s.listenAddress(name)); err == nil {
-			l.Close()
-		} else if errors.Is(err, unix.EADDRINUSE) { // perhaps by a target that this node will replace
-			c.warn("--%s-port: %s is in use: free it before you start the node, or change the port in %s", name, s.listenAddress(name), file)
-		}
-	}
-	if err := s.writeSecrets(); err != nil {
+	if err := s.writeSecrets(&settings); err != nil {
 		return err
 	}
-	if err := gateway.CheckConfig(settings); err != nil {
+	if err := s.checkMachine(ctx, &settings, file); err != nil {
 		return err
-	}
-	if file == packagedConfig || exists(s.path("credentials")) { // check with the keys that the node will have
-		for _, name := range credentialVariables {
-			_ = os.Unsetenv(name)
-		}
-		_ = os.Setenv("AWS_SHARED_CREDENTIALS_FILE", s.path("credentials"))
-	}
-	if file == packagedConfig {
-		c.useServiceEnvironment()
-		for _, dir := range []string{settings.DataDir, settings.Cache.JournalDir, settings.Cache.ReadCacheDir} {
-			if dir != "" && !strings.HasPrefix(dir+"/", packagedHome+"/") {
-				c.warn(`give %s to user isergate, and add it to ReadWritePaths= with "systemctl edit isergate"`, dir)
-			}
-		}
-	}
-	for _, f := range doctor.Run(ctx, &settings) {
-		switch f.Result {
-		case doctor.Failed:
-			err = errors.Join(err, fmt.Errorf("%s: %s; %s", f.Check, f.Detail, f.Remedy))
-		case doctor.Warning:
-			c.warn("%s: %s; %s", f.Check, f.Detail, f.Remedy)
-		}
-	}
-	if err = cmp.Or(ctx.Err(), err); err != nil {
-		return fmt.Errorf("nothing was configured: %w", err)
 	}
 	if err := s.ensure("isergate.yaml"+config.MountsSuffix, gateway.MountsFileText(&settings), 0o644); err != nil {
 		return err
@@ -286,4 +207,126 @@ func (c *cli) configure(ctx context.Context, s *setup, file string) error {
 		}
 	}
 	return s.create("isergate.yaml", text, groupReadable)
+}
+
+// fetchShared gets the site's settings for --join and --from.
+func (s *setup) fetchShared(ctx context.Context, stdin io.Reader) (err error) {
+	if s.from != "" {
+		s.origin = "the node in " + s.from
+		return s.readDirectory()
+	} else if !s.flags.Changed("join") {
+		return nil
+	}
+	token := []byte(s.join)
+	if s.join == "-" {
+		if token, err = io.ReadAll(io.LimitReader(stdin, 1<<20)); err != nil {
+			return err
+		}
+	}
+	s.origin = "the site"
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	s.shared, err = gateway.FetchSiteSetup(ctx, cleanToken(token), s.listenAddress("cluster"), s.replace)
+	return err
+}
+
+func (s *setup) readDirectory() error {
+	text, err := textfile.Read(filepath.Join(s.from, "isergate.yaml"))
+	var d *sitesetup.Document
+	if err == nil {
+		d, err = sitesetup.Parse(text)
+	}
+	if err != nil {
+		return api.Errorf(api.CodeInvalid, "--from: %w", err)
+	} else if d.Get("cluster.listen") == s.listenAddress("cluster") {
+		return api.Errorf(api.CodeInvalid, "--address: the node in %s has %s too: give this node's own address, or other ports", s.from, s.address)
+	}
+	if !exists(filepath.Join(s.from, sitesetup.AuthorityKey)) { // writeSecrets warns
+		d.Delete(sitesetup.FileKeys[sitesetup.AuthorityKey])
+	}
+	shared, err := sitesetup.Extract(d, func(name, path string) ([]byte, error) {
+		if configured := filepath.Join(s.from, filepath.Base(path)); path != "" && exists(configured) {
+			return textfile.Read(configured)
+		}
+		return textfile.Read(filepath.Join(s.from, name))
+	})
+	if err != nil {
+		return api.Errorf(api.CodeInvalid, "--from: %w: copy the first node's whole directory", err)
+	}
+	s.shared = gateway.SiteSetup{Settings: shared.Settings, Files: shared.Files}
+	return nil
+}
+
+// readRecorded gets the settings of the site in the bucket for --key-file. Without that flag, it warns
+// that there is such a site.
+func (s *setup) readRecorded(ctx context.Context) error {
+	if s.origin != "" {
+		return nil
+	}
+	_, own, err := s.document()
+	if err != nil {
+		return api.Errorf(api.CodeInvalid, "%w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*doctor.Timeout)
+	defer cancel()
+	if s.masterKeys == (config.Encryption{}) {
+		if gateway.HoldsSite(ctx, own.Bucket.URL) {
+			s.warn("the bucket holds another site. To add a node to it, use --join instead; to rebuild it, add --key-file")
+		}
+		return nil
+	}
+	recorded, err := gateway.ReadSiteSetup(ctx, own.Bucket.URL, s.masterKeys, s.site)
+	if api.CodeOf(err) == api.CodeNotFound && s.site == "" {
+		s.warn("the bucket holds no site record, so this node gets the default settings. If you are rebuilding a site, check the URL and its prefix")
+		return nil
+	}
+	s.shared, s.origin = recorded, "the site in the bucket"
+	return err
+}
+
+// checkMachine runs the checks of "isergate doctor".
+func (s *setup) checkMachine(ctx context.Context, settings *config.Config, file string) error {
+	for _, name := range slices.Sorted(maps.Keys(s.ports)) {
+		if l, err := net.Listen("tcp", s.listenAddress(name)); err == nil {
+			l.Close()
+		} else if errors.Is(err, unix.EADDRINUSE) { // perhaps by a target that this node will replace
+			s.warn("--%s-port: %s is in use: free it before you start the node, or change the port in %s", name, s.listenAddress(name), file)
+		}
+	}
+	if err := gateway.CheckConfig(*settings); err != nil {
+		return err
+	}
+	for _, dir := range []string{settings.DataDir, settings.Cache.JournalDir, settings.Cache.ReadCacheDir} {
+		if file == packagedConfig && dir != "" && !strings.HasPrefix(dir+"/", packagedHome+"/") {
+			s.warn(`give %s to user isergate, and add it to ReadWritePaths= with "systemctl edit isergate"`, dir)
+		}
+	}
+	if s.join != "" && exists(filepath.Join(settings.DataDir, "catalog")) {
+		s.warn(`%s has been used before. The node joins only if it has no volumes and was never a member; otherwise give it an empty directory`, settings.DataDir)
+	}
+	var err error
+	for _, f := range doctor.Run(ctx, settings) {
+		switch f.Result {
+		case doctor.Failed:
+			err = errors.Join(err, errFinding(f))
+		case doctor.Warning:
+			s.warn("%s: %s; %s", f.Check, f.Detail, f.Remedy)
+		}
+	}
+	if err = cmp.Or(ctx.Err(), err); err != nil {
+		return fmt.Errorf("nothing was configured: %w", err)
+	}
+	return nil
+}
+
+// needsSingleWriter reports whether a store has failed only for its lack of conditional writes.
+func needsSingleWriter(f doctor.Finding) bool {
+	return f.Check == "bucket" && f.Result == doctor.Failed && strings.Contains(f.Remedy, "single-writer")
+}
+
+func errFinding(f doctor.Finding) error {
+	if needsSingleWriter(f) {
+		f.Remedy = "if no other site writes to this prefix, add --set bucket.single_writer=true"
+	}
+	return fmt.Errorf("%s: %s; %s", f.Check, f.Detail, f.Remedy)
 }

@@ -2,26 +2,23 @@ package main
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
+	"cmp"
 	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"net"
+	"maps"
 	"os"
 	"os/user"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -38,14 +35,15 @@ func unusedSample(file string) bool {
 	return len(faults) == 0 && len(data) == 0 && reflect.DeepEqual(got, sample)
 }
 
-// create durably writes a new file that the service can read.
+// create durably writes a new file that the service can read. A crash leaves it whole or absent.
 func (s *setup) create(name string, content []byte, mode os.FileMode) error {
-	f, err := os.OpenFile(s.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, ownerOnly)
+	_ = os.Remove(s.path(name + ".new"))
+	f, err := os.OpenFile(s.path(name+".new"), os.O_WRONLY|os.O_CREATE|os.O_EXCL, ownerOnly)
 	if err != nil {
 		return fmt.Errorf("%w: run as root, or use another --dir", err)
 	}
+	defer os.Remove(f.Name())
 	defer f.Close()
-	s.created = append(s.created, f.Name())
 	if service, err := user.Lookup("isergate"); err == nil && s.dir == filepath.Dir(packagedConfig) {
 		uid, _ := strconv.Atoi(service.Uid)
 		gid, _ := strconv.Atoi(service.Gid)
@@ -62,40 +60,97 @@ func (s *setup) create(name string, content []byte, mode os.FileMode) error {
 	}
 	defer dir.Close()
 	_, err = f.Write(content)
-	return errors.Join(err, f.Sync(), dir.Sync())
+	if err = errors.Join(err, f.Sync()); err == nil && exists(s.path(name)) {
+		err = fmt.Errorf("%s exists: rename it", s.path(name))
+	} else if err == nil {
+		err = os.Rename(f.Name(), s.path(name))
+	}
+	if err != nil {
+		return err
+	}
+	s.created = append(s.created, s.path(name))
+	return dir.Sync()
 }
 
-// writeSecrets creates the keys that are missing. A further node gets those of the first.
-func (s *setup) writeSecrets() error {
-	if err := os.MkdirAll(s.dir, 0o755); err != nil {
-		return fmt.Errorf("%w: run as root, or use another --dir", err)
-	}
-	var key volumelog.MasterKey
-	rand.Read(key[:])
-	for name, text := range map[string][]byte{"master.key": fmt.Appendf(nil, "%x # ID %s\n", key[:], key.ID()), "api.token": []byte(rand.Text() + rand.Text() + "\n")} {
-		var err error
-		if s.from != "" {
-			if text, err = textfile.Read(filepath.Join(s.from, name)); err != nil {
-				return api.Errorf(api.CodeInvalid, "--from: %w: copy the first node's whole directory", err)
-			}
-		} else if exists(s.path(name)) {
-			continue
-		}
-		if err := s.ensure(name, text, ownerOnly); err != nil {
-			return err
-		}
-	}
+// useBucketAccess writes the S3 keys and the environment, and makes the checks use them as the node will.
+func (s *setup) useBucketAccess(file string) error {
 	if text, err := s.credentials(); err != nil {
 		return api.Errorf(api.CodeInvalid, "S3 keys: %w", err)
 	} else if text != nil {
-		if err := s.ensure("credentials", text, groupReadable); err != nil {
+		if err := s.ensure(sitesetup.Credentials, text, groupReadable); err != nil {
 			return err
 		}
 	}
-	if exists(s.path("api.crt")) || exists(s.path("api.key")) {
-		return nil
+	if text, shared := s.shared.Files[sitesetup.Environment]; shared && !exists(s.path(sitesetup.Environment)) {
+		if err := s.create(sitesetup.Environment, text, groupReadable); err != nil {
+			return err
+		}
 	}
-	return s.writeCertificate()
+	if file == packagedConfig || exists(s.path(sitesetup.Credentials)) {
+		for _, name := range credentialVariables {
+			_ = os.Unsetenv(name)
+		}
+		_ = os.Setenv("AWS_SHARED_CREDENTIALS_FILE", s.path(sitesetup.Credentials))
+	}
+	if file == packagedConfig {
+		s.useServiceEnvironment()
+	}
+	return nil
+}
+
+// writeSecrets writes the files that a configuration names in this directory: those of the site, or
+// else new ones.
+func (s *setup) writeSecrets(settings *config.Config) (err error) {
+	files := map[string][]byte{}
+	maps.Copy(files, s.shared.Files)
+	if s.masterKeys.KeyFile != "" {
+		if files[sitesetup.MasterKey], err = textfile.Read(s.masterKeys.KeyFile); err != nil {
+			return api.Errorf(api.CodeInvalid, "--key-file: %w", err)
+		}
+	}
+	named := []string{settings.Encryption.KeyFile, settings.API.TokenFile, settings.API.AuthorityKey, settings.Webhook.TokenFile}
+	for _, name := range slices.Sorted(maps.Keys(sitesetup.FileKeys)) {
+		text, shared := files[name]
+		if !slices.Contains(named, s.path(name)) || !shared && exists(s.path(name)) {
+			continue
+		} else if !shared {
+			text, err = s.newSecret(name)
+		}
+		if err == nil {
+			err = s.ensure(name, text, ownerOnly)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if s.shared.JoinToken != "" {
+		text := s.shared.JoinToken + "\n"
+		if s.shared.Replaced != nil {
+			text += s.shared.Replaced.ID + "\n"
+		}
+		_ = os.Remove(s.path(joinFile)) // of an interrupted run
+		if err := s.create(joinFile, []byte(text), ownerOnly); err != nil {
+			return err
+		}
+	}
+	return s.writeCertificates(settings)
+}
+
+func (s *setup) newSecret(name string) ([]byte, error) {
+	switch name {
+	case sitesetup.MasterKey:
+		var key volumelog.MasterKey
+		rand.Read(key[:])
+		return fmt.Appendf(nil, "%x # ID %s\n", key[:], key.ID()), nil
+	case sitesetup.APIToken:
+		return []byte(rand.Text() + rand.Text() + "\n"), nil
+	case sitesetup.AuthorityKey:
+		if s.origin != "" {
+			s.warn("%s has no certificate authority, so this node gets a new one: add its ca.pem to the certificates that clients trust", s.origin)
+		}
+		return sitesetup.NewAuthority(time.Now())
+	}
+	return nil, fmt.Errorf("%s is missing: create it first", s.path(name))
 }
 
 // ensure creates a file unless it has this content already.
@@ -110,7 +165,7 @@ func (s *setup) ensure(name string, text []byte, mode os.FileMode) error {
 
 // credentials returns the AWS credentials file to write, if any.
 func (s *setup) credentials() ([]byte, error) {
-	switch first := filepath.Join(s.from, "credentials"); {
+	switch shared := s.shared.Files[sitesetup.Credentials]; {
 	case s.credentialsFile != "":
 		text, err := textfile.Read(s.credentialsFile)
 		if err == nil {
@@ -119,9 +174,9 @@ func (s *setup) credentials() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-	case exists(s.path("credentials")):
-	case s.from != "" && exists(first):
-		return textfile.Read(first)
+	case exists(s.path(sitesetup.Credentials)):
+	case shared != nil:
+		return shared, nil
 	case s.keys.AccessKeyID == "" && os.Getenv("AWS_SESSION_TOKEN") == "": // temporary keys would expire
 		s.keys.AccessKeyID, s.keys.SecretAccessKey = os.Getenv("AWS_ACCESS_KEY_ID"), os.Getenv("AWS_SECRET_ACCESS_KEY")
 	}
@@ -133,33 +188,31 @@ func (s *setup) credentials() ([]byte, error) {
 	return fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s.keys.AccessKeyID, s.keys.SecretAccessKey), nil
 }
 
-func (s *setup) writeCertificate() error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+// writeCertificates has the site's authority sign this node's certificate, unless there is one.
+func (s *setup) writeCertificates(settings *config.Config) error {
+	if settings.API.AuthorityKey == "" {
+		return nil
+	}
+	text, err := textfile.Read(settings.API.AuthorityKey)
 	if err != nil {
 		return err
 	}
-	template := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "isergate " + rand.Text()}, // OpenSSL tells trusted certificates apart by subject
-		NotBefore: time.Now().AddDate(0, 0, -1), NotAfter: time.Now().AddDate(10, 0, 0),
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+	authority, err := sitesetup.ParseAuthority(text)
+	if err != nil {
+		return fmt.Errorf("%s: %w", settings.API.AuthorityKey, err)
 	}
-	host, _ := os.Hostname()
-	for _, name := range []string{s.address, host} {
-		if ip := net.ParseIP(name); ip != nil {
-			template.IPAddresses = append(template.IPAddresses, ip)
-		} else if name != "" {
-			template.DNSNames = append(template.DNSNames, strings.TrimSuffix(name, "."))
+	if err := s.ensure("ca.pem", authority.Certificate(), 0o644); err != nil || exists(s.path("api.crt")) {
+		return err
+	}
+	key, err := textfile.Read(s.path("api.key")) // of an interrupted run
+	if err != nil {
+		if key, err = sitesetup.NewKey(); err != nil {
+			return err
 		}
 	}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	certificate, err := authority.Issue(key, s.certifiedNames(settings), time.Now())
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", s.path("api.key"), err)
 	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return err
-	}
-	return errors.Join(
-		s.create("api.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), ownerOnly),
-		s.create("api.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}), 0o644))
+	return cmp.Or(s.ensure("api.key", key, ownerOnly), s.create("api.crt", certificate, 0o644))
 }

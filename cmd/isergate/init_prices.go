@@ -6,14 +6,18 @@ import (
 	"net/netip"
 	"net/url"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // The scrub's read period where downloads have a price, and its default.
 const billedReadPeriod, freeReadPeriod = "365d", "90d"
+
+var priceKeys = []string{"storage_per_gib", "put_per_thousand", "get_per_thousand", "egress_per_gib"}
 
 // storeKind is a kind of store, with its prices in US dollars.
 type storeKind struct {
@@ -76,25 +80,21 @@ func isPrivateHost(host string) bool {
 	return !strings.Contains(host, ".")
 }
 
-// choosePrices adds the sections cost and scrub to a configuration. A further node gets those of the
-// first, so that all nodes agree.
-func (s *setup) choosePrices(all, firstCost, firstScrub map[string]any) {
-	if s.from != "" {
-		for name, section := range map[string]map[string]any{"cost": firstCost, "scrub": firstScrub} {
-			if section != nil {
-				all[name] = section
-			}
-		}
-		s.priced = "The prices and the scrub's settings are those of the node in " + s.from + "."
+// choosePrices adds the sections cost and scrub to the configuration of a site's first node.
+func (s *setup) choosePrices(d *sitesetup.Document) {
+	if s.origin != "" {
+		s.priced = "The prices and all other shared settings are those of " + s.origin + "."
 		return
 	}
-	kind := kindOfStore(*s.values["bucket.url"])
+	kind := kindOfStore(s.value("bucket"))
 	period, reason := freeReadPeriod, "every 90 days, because downloads are free"
 	if kind.egress > 0 {
 		period, reason = billedReadPeriod, "once a year, because downloads have a price"
 	}
-	all["cost"] = map[string]any{"storage_per_gib": kind.storage, "put_per_thousand": kind.put, "get_per_thousand": kind.get, "egress_per_gib": kind.egress}
-	all["scrub"] = map[string]any{"read_period": period}
+	for i, price := range []float64{kind.storage, kind.put, kind.get, kind.egress} {
+		d.Set("cost."+priceKeys[i], strconv.FormatFloat(price, 'f', -1, 64))
+	}
+	d.Set("scrub.read_period", period)
 	s.priced = fmt.Sprintf("The prices are %s: USD %s.\nCheck them against your bill, and correct the section \"cost\". The scrub reads all data %s (scrub.read_period).",
 		kind.basis, describePrices(api.Prices{StoragePerGiB: kind.storage, PutPerThousand: kind.put, GetPerThousand: kind.get, EgressPerGiB: kind.egress}), reason)
 }

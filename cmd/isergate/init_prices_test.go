@@ -1,11 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/spf13/pflag"
 
 	"github.com/isergate/isergate/gateway/config"
 )
@@ -14,14 +17,14 @@ func TestInitChoosesPrices(t *testing.T) {
 	t.Setenv("AWS_ENDPOINT_URL_S3", "")
 	t.Setenv("AWS_ENDPOINT_URL", "")
 	document := func(bucket, from string) ([]byte, config.Config, string) { // it contacts no store
-		s := &setup{from: from, address: "127.0.0.1", values: map[string]*string{"bucket.url": &bucket}, ports: map[string]*uint16{}}
-		for _, name := range []string{"portal", "cluster", "api", "dashboard", "metrics"} {
-			s.ports[name] = new(uint16(1000 + len(from)))
+		s := new(cli).newSetup(pflag.NewFlagSet("init", pflag.ContinueOnError))
+		err := s.flags.Parse([]string{"--bucket", bucket, "--from", from, "--cluster-port", fmt.Sprint(1000 + len(from))})
+		if err == nil {
+			err = s.fetchShared(t.Context(), nil)
 		}
-		text, err := s.document()
-		c, _, faults := config.Parse(text)
-		if err != nil || faults != nil {
-			t.Fatal(bucket, err, faults)
+		text, c, invalid := s.document()
+		if err != nil || invalid != nil {
+			t.Fatal(bucket, err, invalid)
 		}
 		return text, c, s.priced
 	}
@@ -46,8 +49,10 @@ func TestInitChoosesPrices(t *testing.T) {
 			t.Errorf("%s: %s\n%s", want.bucket, said, text)
 		}
 		first := t.TempDir()
-		if err := os.WriteFile(filepath.Join(first, "isergate.yaml"), text, 0o600); err != nil {
-			t.Fatal(err)
+		for _, name := range []string{"isergate.yaml", "master.key", "api.token"} {
+			if err := os.WriteFile(filepath.Join(first, name), text, 0o600); err != nil {
+				t.Fatal(err)
+			}
 		}
 		if text, further, _ := document("", first); !reflect.DeepEqual(further.Cost, c.Cost) || further.Scrub != c.Scrub {
 			t.Errorf("%s: a further node has\n%s", want.bucket, text)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"io"
 	"net"
 	"os"
@@ -8,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 )
 
@@ -88,6 +91,95 @@ func TestInit(t *testing.T) {
 	for name, shared := range map[string]bool{"master.key": true, "api.token": true, "credentials": true, "api.key": false} {
 		if a, b := read("a/"+name), read("b/"+name); b == "" || (a == b) != shared {
 			t.Errorf("%s: want shared = %v", name, shared)
+		}
+	}
+}
+
+func initIn(t *testing.T, node, typed string, args ...string) (said string, _ error) {
+	var out strings.Builder
+	root := (&cli{stdout: &out, stderr: &out}).command()
+	root.SetIn(strings.NewReader(typed))
+	root.SetArgs(append([]string{"init", "--dir", node, "--data-dir", node + "-data"}, args...))
+	err := root.ExecuteContext(t.Context())
+	return out.String(), err
+}
+
+// Every key of the first node reaches a further one, unless it describes the node.
+func TestInitFromKeepsEverySetting(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if said, err := initIn(t, "a", "", "--bucket", t.TempDir(), "--journal", "256MiB", "--read-cache", "128MiB", "--cluster-address", "127.0.0.4",
+		"--set", "memory=600MiB", "--set", "iscsi.require_discovery_chap=yes", "--set", "destage.windows=[mon-fri 08:00-18:00 50MiB/s]",
+		"--set", "cost.mirrors={far: {egress_per_gib: 0}}", "--set", "cluster.lease=2s", "--webhook", "http://127.0.0.1/#a: b"); err != nil {
+		t.Fatal(said, err)
+	}
+	if err := os.WriteFile("a/environment", []byte("A=b\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if said, err := initIn(t, "b", "", "--from", "a", "--address", "127.0.0.2"); err != nil {
+		t.Fatal(said, err)
+	}
+	a, errA := config.Load("a/isergate.yaml", config.Flags{})
+	b, errB := config.Load("b/isergate.yaml", config.Flags{})
+	const want = "data_dir portals api.socket api.listen api.tls_cert api.tls_key api.token_file api.authority_key metrics.listen cluster.listen " +
+		"dashboard.listen dashboard.tls_cert dashboard.tls_key encryption.key_file"
+	if got := strings.Join(config.Diff(a, b), " "); got != want || errA != nil || errB != nil || !exists("b/environment") {
+		t.Errorf("the nodes differ in %s: %v, %v", got, errA, errB)
+	}
+	if a.Cluster.Listen != "127.0.0.4:3262" || a.API.Listen != "127.0.0.1:8443" || b.Memory != 600<<20 {
+		t.Errorf("%+v", a)
+	}
+	// Clients of earlier releases' instructions trust the first node's api.crt.
+	trusted, _ := os.ReadFile("a/api.crt")
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(trusted)
+	pair, err := tls.LoadX509KeyPair("b/api.crt", "b/api.key")
+	if err == nil {
+		_, err = pair.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "127.0.0.2"})
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+func TestInitChecksEachAnswer(t *testing.T) {
+	t.Chdir(t.TempDir())
+	answers := []string{"absent", "", "", "bucket", t.TempDir(), "192.0.2.1", "", "rack-1", "much", "1MiB", "256MiB", "", "64MiB", ""}
+	said, err := initIn(t, "a", strings.Join(answers, "\n")+"\n")
+	for _, part := range []string{"neither a token", "no bucket", "invalid bucket URL", "cannot listen", `"much"`, "1MiB is outside"} {
+		if err != nil || !strings.Contains(said, part) {
+			t.Fatalf("no %q: %v\n%s", part, err, said)
+		}
+	}
+	if said, err := initIn(t, "w", "a\n127.0.0.2\n\n\n\n\n\nmaybe\ny\n"); err != nil {
+		t.Fatal(said, err)
+	}
+	if w, err := config.Load("w/isergate.yaml", config.Flags{}); err != nil || !w.Cluster.Witness || w.Cache.Journal != 256<<20 {
+		t.Errorf("%+v, %v", w, err)
+	}
+	if said, err := initIn(t, "b", "\nfile:///dev/null/b\n\nit's\n256MiB\n\n64MiB\n\n"); err == nil || !strings.Contains(said, `--zone='it'\''s'`) {
+		t.Errorf("the answers are lost: %v\n%s", err, said)
+	}
+	for _, args := range [][]string{{"--set", "memory"}, {"--set", "memroy=1GiB"}, {"--set", "memory=much"}, {"--replace", "a"}, {"--key-file", "absent"}, {"--cluster-address", "192.0.2.1"}} {
+		_, err := initIn(t, "c", "", append(args, "--bucket", t.TempDir())...)
+		if left, _ := filepath.Glob("c/*"); api.CodeOf(err) != api.CodeInvalid || left != nil {
+			t.Errorf("%q: %v, and left %q", args, err, left)
+		}
+	}
+}
+
+// A run that was killed leaves some of its files.
+func TestInitCanBeRepeated(t *testing.T) {
+	t.Chdir(t.TempDir())
+	args := []string{"--bucket", t.TempDir(), "--journal", "256MiB", "--read-cache", "64MiB"}
+	written := []string{"api.token", "ca.key", "master.key", "ca.pem", "api.key", "api.crt", "isergate.yaml.mounts", "isergate.yaml"}
+	for i := range len(written) + 1 {
+		if said, err := initIn(t, "a", "", args...); err != nil {
+			t.Fatal(i, said, err)
+		}
+		for _, name := range written[min(i, len(written)-1):] {
+			if err := os.Rename("a/"+name, "a/"+name+".new"); err != nil {
+				t.Fatal(err)
+			}
 		}
 	}
 }

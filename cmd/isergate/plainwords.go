@@ -15,7 +15,7 @@ import (
 var dailyCommands = []string{
 	"init", "status", "problem list", "dashboard", "cluster status", "cluster maintain",
 	"host add", "host connect", "volume create", "volume list", "volume show", "volume set", "volume resize", "volume attach",
-	"snapshot create", "snapshot list", "volume revert", "recovery check",
+	"snapshot create", "snapshot list", "volume revert", "recovery check", "recovery drill", "recovery rebuild",
 }
 
 // dailyHelp lists the daily commands with their summaries.

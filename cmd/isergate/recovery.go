@@ -47,7 +47,7 @@ func (c *cli) recovery() *cobra.Command {
 		Use: "status", Short: "Show when each volume was last proved restorable", Args: cobra.NoArgs,
 		RunE: shows(c, (*api.Client).Recovery, printRecoveryChecks),
 	}
-	return group("recovery", "Prove that volumes can be restored", check, status)
+	return group("recovery", "Prove that volumes can be restored, and rebuild a lost site", check, status, c.recoveryDrill(), c.recoveryRebuild())
 }
 
 func volumesToCheck(ctx context.Context, node *api.Client, names []string) (all []api.VolumeRecovery, err error) {

@@ -132,31 +132,36 @@ on reporting writes. It serves all that it can, names the rest, and can be repea
 			}
 			stop := c.progress(func() string { return "promote: taking the volumes over" })
 			p, err := node.PromoteSite(ctx, r)
-			if stop(); err != nil {
-				return err
-			}
-			for _, text := range mergeWarnings(p.Warnings) {
-				c.warn("%s", text)
-			}
-			var failures []string
-			for _, v := range p.Volumes {
-				if v.Error != "" {
-					failures = append(failures, "volume "+v.Name+": "+v.Error)
-				}
-			}
-			for _, text := range mergeWarnings(failures) {
-				c.complain(errors.New(text))
-			}
-			err = c.print(p, func(w io.Writer) { printPromoted(w, p) })
-			if p.Failed > 0 {
-				return fmt.Errorf("%d of %d volumes were not taken over: remove the cause and repeat the command", p.Failed, len(p.Volumes))
-			}
-			return err
+			stop()
+			return c.printPromotion(p, err)
 		}),
 	}
 	cmd.Flags().BoolVar(&r.Force, "force", false, "promote although the other site is running or cannot be fenced, or the bucket lacks writes that were handed over")
 	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "only check keys, write access, secrets, conflicts and logs; exit with 1 if there is an obstacle")
 	return cmd
+}
+
+func (c *cli) printPromotion(p api.Promoted, err error) error {
+	if err != nil {
+		return err
+	}
+	for _, text := range mergeWarnings(p.Warnings) {
+		c.warn("%s", text)
+	}
+	var failures []string
+	for _, v := range p.Volumes {
+		if v.Error != "" {
+			failures = append(failures, "volume "+v.Name+": "+v.Error)
+		}
+	}
+	for _, text := range mergeWarnings(failures) {
+		c.complain(errors.New(text))
+	}
+	err = c.print(p, func(w io.Writer) { printPromoted(w, p) })
+	if p.Failed > 0 {
+		return fmt.Errorf("%d of %d volumes were not taken over: remove the cause and repeat the command", p.Failed, len(p.Volumes))
+	}
+	return err
 }
 
 func (c *cli) printRehearsal(p api.Promoted, err error) error {

@@ -1,0 +1,162 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitesetup"
+)
+
+const joinFile = "join.token"
+
+func (s *setup) listenAddress(listener string) string {
+	host := s.address
+	if listener == "cluster" {
+		host = cmp.Or(s.clusterAddress, host)
+	}
+	return net.JoinHostPort(host, fmt.Sprint(*s.ports[listener]))
+}
+
+// checkFlags makes the checks that need neither the site nor the bucket.
+func (s *setup) checkFlags() error {
+	for name, port := range s.ports {
+		if *port == 0 {
+			return fmt.Errorf("--%s-port: invalid port 0: use 1 to 65535", name)
+		}
+	}
+	if s.replace != "" && !s.flags.Changed("join") {
+		return errors.New(`--replace needs --join; for a configured node, use "isergate cluster join - --replace NODE"`)
+	}
+	if err := checkAddress(s.address); err != nil {
+		return fmt.Errorf("--address: %w", err)
+	}
+	if err := checkAddress(cmp.Or(s.clusterAddress, s.address)); err != nil {
+		return fmt.Errorf("--cluster-address: %w", err)
+	}
+	d := new(sitesetup.Document)
+	if err := s.apply(d); err != nil {
+		return err
+	}
+	text, err := d.Text()
+	if _, _, faults := config.Parse(text); len(faults) > 0 {
+		return fmt.Errorf("%s: %s", faults[0].Key, faults[0].Text)
+	}
+	return err
+}
+
+func checkAddress(host string) error {
+	listener, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
+	if err == nil {
+		defer listener.Close()
+	}
+	if err != nil || listener.Addr().(*net.TCPAddr).IP.IsUnspecified() {
+		return fmt.Errorf(`cannot listen on %q: give an address that "ip address" shows, without a port`, host)
+	}
+	return nil
+}
+
+// apply lays the flags over the site's settings.
+func (s *setup) apply(d *sitesetup.Document) (err error) {
+	for _, f := range keyFlags {
+		value := s.value(f.flag)
+		inherited := s.origin != "" && !s.flags.Changed(f.flag) && f.key != "data_dir"
+		if value == "" || inherited {
+			continue
+		}
+		if strings.HasSuffix(f.key, "_dir") && !strings.HasPrefix(value, "~") {
+			if value, err = filepath.Abs(value); err != nil {
+				return err
+			}
+		}
+		d.Set(f.key, value)
+	}
+	for _, text := range s.assignments {
+		if err := d.Assign(text); err != nil {
+			return fmt.Errorf("--set: %w", err)
+		}
+	}
+	return nil
+}
+
+// document returns the configuration as text, and complete.
+func (s *setup) document() (text []byte, settings config.Config, _ error) {
+	d, err := sitesetup.Setup{Settings: s.shared.Settings, Files: s.shared.Files}.Document(s.dir)
+	if err != nil {
+		return nil, settings, err
+	}
+	s.describeNode(d)
+	s.nameSecrets(d)
+	s.choosePrices(d)
+	if err := s.apply(d); err != nil {
+		return nil, settings, err
+	}
+	if d.Get("encryption.key_command") != "" && d.Get("encryption.key_file") == s.path(sitesetup.MasterKey) {
+		d.Delete("encryption.key_file")
+	}
+	if d.Get("bucket.url") == "" {
+		return nil, settings, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
+	}
+	if text, err = d.Text(); err != nil {
+		return nil, settings, err
+	}
+	settings, _, faults := config.Parse(text)
+	if faults = append(faults, settings.Complete()...); len(faults) > 0 {
+		return nil, settings, fmt.Errorf("%s: %s", faults[0].Key, faults[0].Text)
+	}
+	return text, settings, nil
+}
+
+// describeNode adds the settings that differ from node to node.
+func (s *setup) describeNode(d *sitesetup.Document) {
+	witness := s.witness
+	if old := s.shared.Replaced; old != nil {
+		d.Set("name", old.Name)
+		d.Set("cluster.zone", old.Zone)
+		witness = witness || old.Witness && !s.flags.Changed("witness")
+	}
+	d.SetList("portals", s.listenAddress("portal"))
+	for _, listener := range []string{"cluster", "api", "dashboard", "metrics"} {
+		d.Set(listener+".listen", s.listenAddress(listener))
+	}
+	for _, listener := range []string{"api", "dashboard"} {
+		d.Set(listener+".tls_cert", s.path("api.crt"))
+		d.Set(listener+".tls_key", s.path("api.key"))
+	}
+	d.Set("dashboard.loopback", "true")
+	if s.origin == "" {
+		d.Set("metrics.no_volume_histograms", "true")
+	}
+	if witness {
+		d.Set("cluster.witness", "true")
+	}
+	if s.shared.JoinToken != "" {
+		d.Set("cluster.token_file", s.path(joinFile))
+	}
+}
+
+// nameSecrets adds the files that the site has not provided. A site without a master key gets none,
+// and a certificate of the operator's needs no authority.
+func (s *setup) nameSecrets(d *sitesetup.Document) {
+	ownCertificate := exists(s.path("api.crt")) && !exists(s.path(sitesetup.AuthorityKey)) || s.assigns("api.tls_cert")
+	wanted := map[string]bool{sitesetup.APIToken: true, sitesetup.AuthorityKey: !ownCertificate, sitesetup.MasterKey: s.origin == "" || s.masterKeys.KeyFile != ""}
+	for _, name := range []string{sitesetup.APIToken, sitesetup.AuthorityKey, sitesetup.MasterKey} {
+		if wanted[name] {
+			d.Set(sitesetup.FileKeys[name], s.path(name))
+		}
+	}
+	if s.masterKeys != (config.Encryption{}) {
+		d.Set("encryption.key_command", s.masterKeys.KeyCommand)
+	}
+}
+
+// certifiedNames are those by which clients may reach the node.
+func (s *setup) certifiedNames(settings *config.Config) []string {
+	host, _ := os.Hostname()
+	return []string{s.address, settings.NodeName(), host, "localhost", "127.0.0.1"}
+}
