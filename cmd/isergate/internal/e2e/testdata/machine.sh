@@ -6,6 +6,7 @@ apt() { :; } # TestDist installs the package
 
 ssh() (
 	cd "$site/$1"
+	[ "$2" != sh ] || exec cat >piped # for the test to run on the host
 	ISERGATE_API=unix:$PWD/data/api.sock "${@:2}"
 )
 
@@ -21,6 +22,7 @@ systemctl() {
 		flock --no-fork lock isergate serve --config "$root/etc/isergate/isergate.yaml" >>gateway.log 2>&1 &
 		echo $! >pid
 		disown
+		isergate status --wait 1min >/dev/null 2>&1 || [ -S data/api.sock ] # systemd waits until the node listens
 		;;
 	"stop isergate")
 		kill "$(<pid)"
