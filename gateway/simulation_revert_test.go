@@ -3,8 +3,14 @@ package gateway
 import (
 	"time"
 
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 )
+
+// atLevel6 makes an action rare where it can only be refused.
+func atLevel6(weight func(simTurn) float64) func(simTurn) float64 {
+	return func(t simTurn) float64 { return weight(t) * either(t.site.state.Level >= meta.LevelFormat6, 1, 0.05) }
+}
 
 // revertVolume usually logs the site's hosts out first. Its undo snapshot joins the model, so later
 // actions read it, clone it and revert to it.
@@ -51,7 +57,7 @@ func hostNameActions() []simAction {
 	const name, initiator = "driver", simPrefix + "driver"
 	isNamed := func(t simTurn) bool { return t.site.state.Host(name) != nil }
 	return []simAction{
-		{"addHost", themeSettings, when(isNamed, 0.1, 0.4), func(t simTurn) {
+		{"addHost", themeSettings, atLevel6(when(isNamed, 0.1, 0.8)), func(t simTurn) {
 			if !t.did(errorOf(t.api.AddHost(t.ctx, name, api.AddHost{Initiator: initiator}))) || t.chance(0.5) {
 				return
 			}
@@ -60,6 +66,11 @@ func hostNameActions() []simAction {
 				t.failf("an attachment to %s went to %s (%s)", name, a.Host, a.HostName)
 			}
 		}},
-		{"removeHost", themeSettings, when(isNamed, 0.4, 0), func(t simTurn) { t.did(t.api.RemoveHost(t.ctx, name)) }},
+		{"removeHost", themeSettings, when(isNamed, 1.5, 0), func(t simTurn) {
+			if t.chance(0.7) {
+				t.as("detachVolume").did(errorOf(t.api.DetachVolume(t.ctx, t.c.id, name)), name)
+			}
+			t.did(t.api.RemoveHost(t.ctx, name))
+		}},
 	}
 }

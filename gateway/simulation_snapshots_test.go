@@ -51,7 +51,7 @@ func snapshotActions() []simAction {
 			}
 		}},
 		{"rollbackVolume", themeSnapshots, when(simTurn.hasPast, 0.6, 0), simTurn.rollBackVolume},
-		{"revertVolume", themeSnapshots, when(simTurn.hasPast, 0.8, 0), simTurn.revertVolume},
+		{"revertVolume", themeSnapshots, atLevel6(when(simTurn.hasPast, 1.5, 0)), simTurn.revertVolume},
 		{"createSchedule", themeSettings, constantly(0.5), func(t simTurn) {
 			spec := api.ScheduleSpec{Name: "often", Volumes: []string{t.c.id}, EverySeconds: 60, Keep: 1}
 			if spec.Select = oneOf(t.simulation, nil, &api.VolumeSelection{Prefix: "vol"}, &api.VolumeSelection{ExcludeLabels: []string{"team"}}); spec.Select != nil {
