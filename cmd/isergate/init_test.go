@@ -171,7 +171,7 @@ func TestInitChecksEachAnswer(t *testing.T) {
 func TestInitCanBeRepeated(t *testing.T) {
 	t.Chdir(t.TempDir())
 	args := []string{"--bucket", t.TempDir(), "--journal", "256MiB", "--read-cache", "64MiB"}
-	written := []string{"api.token", "ca.key", "master.key", "ca.pem", "api.key", "api.crt", "isergate.yaml.mounts", "isergate.yaml"}
+	written := []string{"api.token", "authority.key", "master.key", "ca.pem", "api.key", "api.crt", "isergate.yaml.mounts", "isergate.yaml"}
 	for i := range len(written) + 1 {
 		if said, err := initIn(t, "a", "", args...); err != nil {
 			t.Fatal(i, said, err)

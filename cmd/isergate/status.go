@@ -59,11 +59,20 @@ func (c *cli) awaitStatus(ctx context.Context, node *api.Client, wait time.Durat
 		if !check {
 			return s, h, notServing
 		}
-		err = cmp.Or(problemsError(h), notServing, err)
+		if err = cmp.Or(problemsError(h), notServing, err); err == nil && time.Now().Before(deadline) && joinPending(ctx, node) {
+			_ = backoff.Sleep(ctx, time.Second/4) // the next request reports the end of ctx
+			continue
+		}
 		if left := time.Until(deadline); err == nil || left <= 0 || backoff.Sleep(ctx, min(left, time.Second)) != nil {
 			return s, h, err
 		}
 	}
+}
+
+// joinPending reports whether a member still lacks its share of the votes or replicas.
+func joinPending(ctx context.Context, node *api.Client) bool {
+	s, _ := node.Cluster(ctx) // the check has passed, with or without this
+	return s.JoinPending != ""
 }
 
 // problemsError has one line for each problem other than a notice.

@@ -243,6 +243,14 @@ groups:
           summary: The nodes of {{ $labels.job }} use different buckets
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateSettingsDiffer
+        expr: max by (job, code) (isergate_problems{code="settings_differ",severity!="notice"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The nodes of {{ $labels.job }} have different settings or keys
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateBucketUnsafe
         expr: max by (job, code) (isergate_problems{code="bucket_unsafe"}) > 0
         for: 5m

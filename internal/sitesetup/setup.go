@@ -15,7 +15,7 @@ import (
 const (
 	MasterKey    = "master.key"
 	APIToken     = "api.token"
-	AuthorityKey = "ca.key"
+	AuthorityKey = "authority.key"
 	WebhookToken = "webhook.token"
 	Credentials  = "credentials"
 	Environment  = "environment"

@@ -83,8 +83,9 @@ func (m *Monitor) loadNames() {
 	}
 	names[m.opt.Node.String()] = m.opt.Name
 	maps.DeleteFunc(names, func(_, name string) bool { return name == "" })
-	for _, name := range names {
-		holders[strings.ToLower(name)]++
+	members, _ := m.opt.Members()
+	for id := range members { // a removed node's record lingers, and its replacement may have its name
+		holders[strings.ToLower(names[id.String()])]++
 	}
 	for id, name := range names {
 		if holders[strings.ToLower(name)] > 1 {

@@ -200,7 +200,7 @@ func (s *guideSite) checkSite(machine string) {
 		must(s.t, "curl", "-fsS", "--noproxy", "*", "--cacert", first+"ca.pem", scheme+ports["dashboard"])
 	}
 	var v api.Volume
-	if s.ask(machine, &v, "volume", "show", "db"); !v.Protected || !v.Encrypted || v.Policy.Ack != "quorum" || v.State != "available" {
+	if s.ask(machine, &v, "volume", "show", "db"); !v.Protected || !v.Encoding.Encrypted || v.Policy.Ack != "quorum" || v.State != "available" {
 		s.t.Errorf("at %s the volume is %+v", machine, v)
 	}
 	mentions(s.t, fileText(s.t, s.dir+"/"+machine+"/etc/isergate/isergate.yaml"), "journal: 256MiB", s.values["WEBHOOK"])

@@ -571,6 +571,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#buckets_differ
       - {alertname: IsergateBucketsDiffer, eval_time: 40m, exp_alerts: []}
 
+  - name: SettingsDiffer
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="settings_differ",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateSettingsDiffer, eval_time: 19m, exp_alerts: []}
+      - alertname: IsergateSettingsDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: settings_differ}
+            exp_annotations:
+              summary: The nodes of isergate have different settings or keys
+              runbook: /usr/share/doc/isergate/runbook.md#settings_differ
+      - {alertname: IsergateSettingsDiffer, eval_time: 40m, exp_alerts: []}
+
   - name: WebhookFailing
     interval: 1m
     input_series:
