@@ -116,6 +116,8 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 		}
 	}()
 	s.options = api.Options{Service: n.service, Router: admin.Router(n.service), View: topology, Audit: n.audit, Metrics: n.Metrics(), Logger: n.log}
+	local := api.Handler(s.options)
+	s.options.Caller = api.Caller{Token: true, DeletionDelay: n.cfg.DeletionDelay}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return meter.WithOnce(ctx) } // commands do not recur
@@ -137,7 +139,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 		}
 		n.log.Info("dashboard", "url", s.dashboard.URL())
 	}
-	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, admin.OnOwnSocket(api.Handler(s.options)))))
+	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, local)))
 	if err != nil {
 		return nil, err
 	}

@@ -177,6 +177,7 @@ func (c *Client) exchange(ctx context.Context, method, path string, request any,
 		r.Header.Set("Authorization", "Bearer "+c.token)
 	}
 	forwardScope(ctx, r.Header)
+	forwardCaller(ctx, r.Header)
 	var sent atomic.Bool
 	trace := &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}
 	response, err := c.http.Do(r.WithContext(httptrace.WithClientTrace(ctx, trace)))

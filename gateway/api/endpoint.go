@@ -53,6 +53,7 @@ const (
 	betweenNodes                  // left out of the OpenAPI document
 	scoped                        // open to scoped tokens: the path names the volume, or the handler uses ScopeOf
 	byFormerName                  // {name} may be a deleted volume's, so the handler checks the scope
+	socketIfDelayed               // closed to tokens while there is a deletion delay, which it could get around
 )
 
 // endpoint is a row of the table.

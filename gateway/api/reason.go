@@ -50,6 +50,7 @@ const (
 
 	ReasonOutOfScope    Reason = "out_of_scope"
 	ReasonQuotaExceeded Reason = "quota_exceeded"
+	ReasonSocketOnly    Reason = "socket_only"
 
 	ReasonNoQuorum  Reason = "no_quorum"
 	ReasonNoReplica Reason = "no_replica"

@@ -47,7 +47,7 @@ func ScopeOf(ctx context.Context) Scope {
 const scopeHeader = "Isergate-Scope"
 
 func forwardScope(ctx context.Context, h http.Header) {
-	if s := ScopeOf(ctx); s.QuotaBytes > 0 {
+	if s := ScopeOf(ctx); s != (Scope{}) {
 		h.Set(scopeHeader, strconv.FormatInt(s.QuotaBytes, 10)+" "+s.Prefix)
 	}
 }

@@ -41,6 +41,7 @@ type Options struct {
 	Audit  Auditor // may be nil
 	Router Router  // nil: Service answers every request
 	View   View    // nil: the Service's state is always current
+	Caller Caller  // of every request
 }
 
 // Handler serves the API and the metrics.
@@ -52,6 +53,9 @@ func Handler(o Options) http.Handler {
 	for _, e := range table() {
 		if o.Service != nil && reflect.TypeOf(o.Service).Implements(e.service) {
 			serve := o.guard(e.Role, e.is(scoped), func(w http.ResponseWriter, r *http.Request, p Principal) error {
+				if err := o.requireUndelayed(&e); err != nil {
+					return err
+				}
 				return o.serve(&e, w, r, p)
 			})
 			mux.HandleFunc(e.pattern(), func(w http.ResponseWriter, r *http.Request) {
@@ -130,6 +134,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 		return err
 	}
 	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
+	c.ctx = context.WithValue(c.ctx, callerKey{}, o.callerOf(r))
 	if e.serve != nil {
 		err := e.serve(o.Service, c, w)
 		if e.audited() && (o.Audit != nil || !e.is(betweenNodes)) { // a peer's chunks would flood the log

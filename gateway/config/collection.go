@@ -38,6 +38,9 @@ func (c *Config) completeCollection(fault faultFunc) {
 			fault(key, "%s is outside %s to 100 years", *d, least)
 		}
 	}
+	if c.DeletionDelay != 0 && (c.DeletionDelay < time.Second || c.DeletionDelay > 3650*day) {
+		fault("deletion_delay", "%s is outside 1s to 3650d", c.DeletionDelay)
+	}
 	duration(&c.GC.Grace, "gc.grace", 15*time.Minute, 0)
 	duration(&c.GC.MinAge, "gc.min_age", 0, 0)
 	duration(&c.GC.KeepTombstones, "gc.keep_tombstones", 7*day, time.Minute)

@@ -44,6 +44,8 @@ type Config struct {
 	Open bool `yaml:"open"`
 	// Demo serves a small open LUN on loopback portals.
 	Demo bool `yaml:"demo"`
+	// DeletionDelay is how long whatever a token deletes, shortens or rolls back stays recoverable.
+	DeletionDelay time.Duration `yaml:"deletion_delay"`
 	// Memory bounds what the process has of its own, in all. What is configured in parts, and is not given, is a share of it.
 	Memory  units.Size `yaml:"memory"`
 	API     API        `yaml:"api"`

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"net/http"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -17,15 +16,6 @@ const (
 	keyTokenValid, maxKeyTokenValid = 10 * time.Minute, time.Hour
 )
 
-type ownSocketKey struct{}
-
-// OnOwnSocket marks the requests to the node's unix socket. Whoever can use that can read its keys.
-func OnOwnSocket(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), ownSocketKey{}, true)))
-	})
-}
-
 // NewToken implements api.Service.
 func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, error) {
 	if err := a.inCluster(); err != nil {
@@ -38,7 +28,7 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 		valid = keyTokenValid
 	}
 	switch {
-	case r.Keys && ctx.Value(ownSocketKey{}) == nil:
+	case r.Keys && api.CallerOf(ctx).Token: // whoever can use the socket can read the keys anyway
 		return api.Token{}, api.Errorf(api.CodeForbidden, "permission denied: only a node's own socket issues a token that hands out keys: run the command on a node, without --api")
 	case r.Keys && (r.Reusable || valid < time.Second || valid > maxKeyTokenValid):
 		return api.Token{}, rules.Invalid("a token that hands out keys works once, and its lifetime must be 1 second to 1 hour")

@@ -1,0 +1,57 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"time"
+)
+
+// Caller is what a Service knows about the origin of a request, besides its scope.
+type Caller struct {
+	// Token is false for the node's own socket, and for the node's own work.
+	Token bool
+	// DeletionDelay is how long whatever the request deletes, shortens or rolls back must stay
+	// recoverable. It is 0 without Token.
+	DeletionDelay time.Duration
+}
+
+type callerKey struct{}
+
+// CallerOf returns the caller of the request that a Service is answering.
+func CallerOf(ctx context.Context) Caller {
+	c, _ := ctx.Value(callerKey{}).(Caller)
+	return c
+}
+
+// delayHeader carries a token's deletion delay from the node that has checked it to the volume's owner.
+const delayHeader = "Isergate-Deletion-Delay"
+
+func forwardCaller(ctx context.Context, h http.Header) {
+	if c := CallerOf(ctx); c.Token {
+		h.Set(delayHeader, c.DeletionDelay.String())
+	}
+}
+
+func (o *Options) callerOf(r *http.Request) Caller {
+	if o.Router != nil || o.Caller.Token { // only the handler for peers has neither
+		return o.Caller
+	}
+	delay, err := time.ParseDuration(r.Header.Get(delayHeader))
+	return Caller{Token: err == nil, DeletionDelay: delay}
+}
+
+// requireUndelayed refuses the routes with which a token could get around the deletion delay.
+func (o *Options) requireUndelayed(e *endpoint) error {
+	if e.is(socketIfDelayed) || e.is(betweenNodes) && e.Method != http.MethodGet {
+		return o.Caller.RequireSocket("call " + e.ID)
+	}
+	return nil
+}
+
+// RequireSocket refuses an action, such as "purge a volume", if the caller is under a deletion delay.
+func (c Caller) RequireSocket(action string) error {
+	if c.DeletionDelay == 0 {
+		return nil
+	}
+	return Errorf(CodeForbidden, "permission denied: a token cannot %s, because deletion_delay is set: run the command on a node, through its socket", action).Because(ReasonSocketOnly)
+}
