@@ -44,7 +44,7 @@ func TestExportErrorsNameLineAndField(t *testing.T) {
 }
 
 func TestExportLimitsAreTheCatalogues(t *testing.T) {
-	want := map[string]int{"volumes": catalog.MaxVolumes + catalog.MaxTrashed, "targets": catalog.TargetLimit, "luns": catalog.MaxLUN + 1, "acls": catalog.MaxACLsPerTarget}
+	want := map[string]int{"volumes": catalog.MaxVolumes + catalog.MaxTrashed, "targets": catalog.TargetLimit, "luns": catalog.MaxLUN + 1, "acls": catalog.MaxACLsPerTarget, "hosts": catalog.MaxHosts}
 	if !reflect.DeepEqual(exportLimits, want) {
 		t.Errorf("got %v, want %v", exportLimits, want)
 	}
