@@ -5,6 +5,7 @@ import { hostOfMapping, upgradePending } from "./fleet";
 import { Action, Dialog, Field, mayChange, Select, type Progress, type Values } from "./form";
 import { usePoll, type Live } from "./live";
 import { clientKinds } from "./pages/connect";
+import { quote } from "./shell";
 import type { Host, HostScript, Mapping, Volume } from "./types";
 import { Commands, Loaded, Notice, Site, VolumeLink } from "./ui";
 
@@ -84,6 +85,11 @@ function HostCommands({ host }: { host: string }) {
       />
       <p>Run this on {host} as an administrator. It contains the host's CHAP secret.</p>
       <Loaded from={script}>{({ text }) => <Commands text={text} />}</Loaded>
+      {kind === "multipath" && !host.includes(":") && (
+        <p>
+          Or, from a node: <kbd>{`isergate host connect ${quote(host)} | ssh ${quote(host)} sh`}</kbd>
+        </p>
+      )}
     </>
   );
 }

@@ -2,7 +2,16 @@
 import { availability } from "./availability";
 import { presetOf } from "./durability";
 import { sentence, shortID } from "./format";
-import type { Load, Mapping, Overview, Standby, StandbyVolume, VolumeBase, VolumeSummary } from "./types";
+import type {
+  Load,
+  Mapping,
+  NodeOverview,
+  Overview,
+  Standby,
+  StandbyVolume,
+  VolumeBase,
+  VolumeSummary,
+} from "./types";
 
 export const labelsOf = (v: VolumeBase) => Object.entries(v.labels ?? {}).map((pair) => pair.join("="));
 /** The host of an attachment. Any other mapping is known by its target. */
@@ -123,11 +132,13 @@ export const volumeKeys = (o: Overview): SortKeys<VolumeSummary> => ({
 });
 
 /** How far the replacement of a node has come since the overview before it. */
-export function replacementProgress(before: Overview, now: Overview, node: string) {
+export function replacementProgress(before: Overview, now: Overview, old: Pick<NodeOverview, "id" | "name">) {
   const voters = (o: Overview) => o.nodes.filter((n) => n.voter).length;
   const known = new Set(before.nodes.map((n) => n.id));
-  const removed = !now.nodes.some((n) => n.id === node);
-  const joined = removed && now.nodes.some((n) => !known.has(n.id) && n.condition === "up");
+  const removed = !now.nodes.some((n) => n.id === old.id);
+  // If the new node had joined before, both had one name, to which the server appends their IDs.
+  const isNew = (n: NodeOverview) => !known.has(n.id) || old.name === `${n.name}-${shortID(old.id)}`;
+  const joined = removed && now.nodes.some((n) => isNew(n) && n.condition === "up");
   // Between the removal and the join, a volume has fewer replicas, all of them in sync.
   const had = new Map(before.volumes.map((v) => [v.uuid, v.replicas]));
   const whole = now.volumes.filter(

@@ -1,8 +1,10 @@
 // Adding, draining and removing nodes.
+import { useState } from "preact/hooks";
 import { call, url } from "./api";
 import { nodeName } from "./fleet";
-import { Action, Field, type Progress, type Values } from "./form";
+import { Action, Field, Select, type Progress, type Values } from "./form";
 import { count, timestamp } from "./format";
+import { JoinFields, joinInstructions } from "./joining";
 import type { ClusterNode, NodeOverview, Overview } from "./types";
 import { Notice, ShownOnce } from "./ui";
 
@@ -11,8 +13,37 @@ interface Props {
   overview: Overview;
 }
 
-export function AddNode() {
-  async function submit(_: Values, { show }: Progress) {
+function NewNodeFields({ overview }: { overview: Overview }) {
+  const [kind, setKind] = useState("");
+  return (
+    <>
+      <Select
+        label="The machine is"
+        name="kind"
+        onChange={setKind}
+        options={{
+          "": "A new server",
+          witness: "A new witness, beside two servers",
+          running: "Already running isergate",
+        }}
+      />
+      {kind === "running" ? (
+        <p>
+          It must have this cluster's bucket and master keys, <code>cluster.listen</code> set, and no volumes
+          or targets of its own.
+        </p>
+      ) : (
+        <JoinFields overview={overview} />
+      )}
+    </>
+  );
+}
+
+export function AddNode({ overview }: { overview: Overview }) {
+  async function submit(value: Values, { show }: Progress) {
+    const kind = value("kind");
+    if (kind !== "running")
+      return show(joinInstructions(value, ...(kind === "witness" ? ["--witness"] : [])));
     const { token, expires } = await call<{ token: string; expires: string }>("POST", "v1/cluster/tokens");
     show(
       <>
@@ -23,10 +54,7 @@ export function AddNode() {
   }
   return (
     <Action label="Add node" kind="primary" admin submit={submit}>
-      <p>
-        Start the new node with this cluster's bucket and master keys, with <code>cluster.listen</code> set,
-        and without volumes or targets of its own. The next step shows the command that joins it.
-      </p>
+      <NewNodeFields overview={overview} />
     </Action>
   );
 }

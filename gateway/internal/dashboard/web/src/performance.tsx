@@ -53,22 +53,20 @@ export function RecentLoad() {
     c?.recording === false
       ? "Charts are kept once the upgrade is finalized."
       : "The chart of the last hour begins within two minutes.";
-  return (
-    <div class="columns recent">
-      {c?.points.length ? (
-        <TrafficCharts
-          period=", last hour"
-          samples={c.points}
-          step={c.step_seconds}
-          events={c.events}
-          slow={c.slow_periods}
-        />
-      ) : (
-        <Card>
-          <Empty>{c ? missing : error ? `No chart: ${error}.` : "Loading…"}</Empty>
-        </Card>
-      )}
+  return c?.points.length ? (
+    <div class="columns">
+      <TrafficCharts
+        period=", last hour"
+        samples={c.points}
+        step={c.step_seconds}
+        events={c.events}
+        slow={c.slow_periods}
+      />
     </div>
+  ) : (
+    <Card>
+      <Empty>{c ? missing : error ? `No chart: ${error}.` : "Loading…"}</Empty>
+    </Card>
   );
 }
 

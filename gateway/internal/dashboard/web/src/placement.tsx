@@ -52,20 +52,22 @@ export function Copies({ volume: v, overview: o }: Props) {
   );
   return (
     <Card title="Copies" actions={actions}>
-      <Table
-        rows={sorted(v.replicas ?? [], { name: (r) => nodeName(o, r.node) }, "name")}
-        empty="No node holds this volume yet."
-        columns={{
-          Node: (r) => nodeName(o, r.node),
-          Role: (r) => (r.node === v.owner ? "Serves it" : node(r.node)?.witness ? "Witness" : "Copy"),
-          Status: (r) =>
-            node(r.node)?.condition === "down" ? (
-              <Status tone="warning" title="Node down" />
-            ) : (
-              <Status tone={r.in_sync ? "ok" : "warning"} title={r.in_sync ? "In sync" : "Out of sync"} />
-            ),
-        }}
-      />
+      <div class="narrow">
+        <Table
+          rows={sorted(v.replicas ?? [], { name: (r) => nodeName(o, r.node) }, "name")}
+          empty="No node holds this volume yet."
+          columns={{
+            Node: (r) => nodeName(o, r.node),
+            Role: (r) => (r.node === v.owner ? "Serves it" : node(r.node)?.witness ? "Witness" : "Copy"),
+            Status: (r) =>
+              node(r.node)?.condition === "down" ? (
+                <Status tone="warning" title="Node down" />
+              ) : (
+                <Status tone={r.in_sync ? "ok" : "warning"} title={r.in_sync ? "In sync" : "Out of sync"} />
+              ),
+          }}
+        />
+      </div>
       {v.preferred_owner && (
         <p class="footnote">Kept on {nodeName(o, v.preferred_owner)} until you release it.</p>
       )}

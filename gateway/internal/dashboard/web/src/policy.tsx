@@ -130,7 +130,12 @@ export function Durability({ volume: v, overview: o }: Props) {
               </small>
             </>
           ),
-          "Survives now": survives === "none" ? "No node failure" : sentence(survives ?? "unknown"),
+          "Right now":
+            survives === "none"
+              ? "A node failure would stop it or lose recent writes"
+              : survives
+                ? `Survives ${survives}`
+                : "Unknown",
           "To upload": <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} warn={v.writers_slowed} />,
           "Recovery point": v.recovery_point && (
             <>

@@ -7,7 +7,7 @@ import { count, number, sentence, timestamp } from "./format";
 import { RunbookEntry } from "./pages/runbook";
 import { Silence } from "./silences";
 import type { Overview, Problem, VolumeSummary } from "./types";
-import { Badge, Card, Icon, Stale, Status, VolumeLink, type Tone } from "./ui";
+import { Badge, Card, Command, Icon, Stale, Status, VolumeLink, type Tone } from "./ui";
 
 const tones: Record<string, Tone> = { ok: "ok", notice: "info", warning: "warning", critical: "critical" };
 
@@ -117,7 +117,11 @@ function Entry(props: Props & { problem: Problem }) {
           <b>Next step:</b> {sentence(p.next)}
         </p>
         <div class="inline">
-          {p.command && !forOtherVolume && <kbd>{p.command}</kbd>}
+          {p.command && !forOtherVolume && (
+            <kbd>
+              <Command text={p.command} />
+            </kbd>
+          )}
           <div class="actions">
             {p.code === "node_down" && (
               <a class="button" href="#/nodes">

@@ -1,12 +1,11 @@
-// Replacing a dead node. Only a node's own socket issues a token that hands out the site's keys, so
-// the dialog shows the commands, and then follows their effect.
+// Replacing a dead node: the commands, and then their progress.
 import { useContext } from "preact/hooks";
 import { replacementProgress } from "./fleet";
-import { Dialog, Field, type Progress, type Values } from "./form";
+import { Dialog, type Progress, type Values } from "./form";
 import { count, number } from "./format";
-import { hostOf, replacementCommands } from "./shell";
+import { JoinFields, joinInstructions } from "./joining";
 import type { NodeOverview, Overview } from "./types";
-import { Commands, Meter, Notice, Site, Stale, Status } from "./ui";
+import { Meter, Notice, Site, Stale, Status } from "./ui";
 
 interface Props {
   node: NodeOverview;
@@ -15,7 +14,7 @@ interface Props {
 }
 
 function Steps({ node, before }: Props) {
-  const p = replacementProgress(before, useContext(Site) ?? before, node.id);
+  const p = replacementProgress(before, useContext(Site) ?? before, node);
   const stale = useContext(Stale);
   const step = (done: boolean) => <Status tone={done ? "ok" : "neutral"} title={done ? "Done" : "Waiting"} />;
   return (
@@ -27,7 +26,7 @@ function Steps({ node, before }: Props) {
         <li>
           {step(p.complete)}
           <Meter ratio={p.whole / p.volumes}>
-            All copies are in sync for {number(p.whole)} of {count(p.volumes, "volume")}.
+            Copies are rebuilt: {number(p.whole)} of {count(p.volumes, "volume")}.
           </Meter>
         </li>
       </ol>
@@ -41,13 +40,10 @@ function Steps({ node, before }: Props) {
 }
 
 export function ReplaceNode({ node, before, onClose }: Props & { onClose: () => void }) {
-  const running = before.nodes.filter((n) => n.reachable).map((n) => hostOf(n.address));
   async function submit(value: Values, { show }: Progress) {
-    const commands = replacementCommands(node.name, value("login").trim(), value("address").trim());
     show(
       <>
-        <p>Install isergate on the new machine, and run this there as root:</p>
-        <Commands text={commands} />
+        {joinInstructions(value, "--replace", node.name)}
         <Steps node={node} before={before} />
       </>,
     );
@@ -58,21 +54,7 @@ export function ReplaceNode({ node, before, onClose }: Props & { onClose: () => 
         A new machine takes the name, zone and role of {node.name}, and gets the site's settings and keys from
         a running node. {node.name} is removed permanently.
       </p>
-      <Field
-        label="Address of the new machine"
-        name="address"
-        required
-        defaultValue={hostOf(node.portals?.[0] ?? node.address)}
-        hint="With the old address, hosts need no change."
-      />
-      <Field
-        label="SSH login of a running node"
-        name="login"
-        required
-        defaultValue={running[0]}
-        suggestions={[...new Set(running)]}
-        hint="HOST or USER@HOST. The user must be able to run isergate there."
-      />
+      <JoinFields overview={before} replaces={node} />
     </Dialog>
   );
 }

@@ -7,12 +7,15 @@ export const quote = (text: string) =>
 /** The host of a HOST:PORT address, without the brackets of an IPv6 address. */
 export const hostOf = (address: string) => address.replace(/:\d+$/, "").replace(/^\[(.*)\]$/, "$1");
 
-/** What to run on the machine that replaces a node. The login is that of a running node, for ssh. */
-export function replacementCommands(node: string, login: string, address: string): string {
+/**
+ * What to run on a machine that joins the cluster. The login is that of a running node, for ssh.
+ * The commands form one list, so a failed join starts nothing, and ssh cannot swallow pasted lines.
+ */
+export function joinCommands(login: string, flags: string[]): string {
   if (login.startsWith("-")) throw new Error(`invalid SSH login "${login}": use HOST or USER@HOST`);
   return [
-    `ssh ${quote(login)} isergate cluster token --keys | isergate init --join - --replace ${quote(node)} --address ${quote(address)}`,
+    `ssh ${quote(login)} isergate cluster token --keys | isergate init --join - ${flags.map(quote).join(" ")}`,
     "systemctl enable --now isergate",
     "isergate status --wait 10min --check",
-  ].join("\n");
+  ].join(" &&\n");
 }

@@ -336,10 +336,17 @@ export const ShownOnce = ({ text }: { text: string }) => (
   </div>
 );
 
+/** A command line. A browser would otherwise break it after the hyphens of a flag. */
+export const Command = ({ text }: { text: string }) => (
+  <>{text.split(/(?<=\s)(-[\w-]+)/).map((part, i) => (i % 2 ? <span class="flag">{part}</span> : part))}</>
+);
+
 /** A shell script, with its comments dimmed. */
 export const Script = ({ text }: { text: string }) => (
   <pre tabIndex={0}>
-    {text.split(/^/m).map((line) => (line.startsWith("#") ? <span class="comment">{line}</span> : line))}
+    {text
+      .split(/^/m)
+      .map((line) => (line.startsWith("#") ? <span class="comment">{line}</span> : <Command text={line} />))}
   </pre>
 );
 

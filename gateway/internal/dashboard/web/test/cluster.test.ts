@@ -257,7 +257,7 @@ async function replaceNode() {
   await pressIn(dead, "Replace");
   await start();
   const commands = await find("dialog pre", `--replace ${dead} --address 127.0.0.1`).innerText();
-  await see("dialog li", /^Waiting.*in sync for 0 of 2 volumes/);
+  await see("dialog li", /^Waiting.*rebuilt: 0 of 2 volumes/);
   await inspect("replace", "phone");
   await ask(`replace ${JSON.stringify(commands)}`);
   await see("dialog [role=alert]", "The replacement is complete");
@@ -271,6 +271,13 @@ async function replaceNode() {
 async function addAndRemoveNode() {
   await visit("nodes");
   await press("Add node");
+  await choose("The machine is", "witness");
+  await fill({ "Address of the new machine": "10.0.0.9" });
+  await start();
+  await see("dialog pre", "isergate init --join - --witness --address 10.0.0.9");
+  await close();
+  await press("Add node");
+  await choose("The machine is", "running");
   await start();
   const command = await find("dialog pre", "isergate cluster join").innerText();
   await close();

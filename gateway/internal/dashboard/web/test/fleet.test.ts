@@ -13,7 +13,7 @@ import {
   unknownLosses,
   volumeKeys,
 } from "../src/fleet";
-import { hostOf, replacementCommands } from "../src/shell";
+import { hostOf, joinCommands } from "../src/shell";
 import type { Overview, Standby, VolumeSummary } from "../src/types";
 
 const fleet = {
@@ -137,23 +137,33 @@ test("a volume's availability is apart from its nodes' problems", () => {
 test("a replacement is complete only with the new node's vote and copies", () => {
   const site = (ids: string, replicas: number, inSync: number, voters = ids) =>
     ({
-      nodes: [...ids].map((id) => ({ id, condition: "up", voter: voters.includes(id) })),
+      nodes: [...ids].map((id) => ({
+        id,
+        name: id.toUpperCase(),
+        condition: "up",
+        voter: voters.includes(id),
+      })),
       volumes: [{ uuid: "v", replicas, replicas_in_sync: inSync }],
     }) as Overview;
-  const progress = (now: Overview) => replacementProgress(site("abc", 3, 2), now, "c");
+  const progress = (now: Overview) => replacementProgress(site("abc", 3, 2), now, { id: "c", name: "C" });
   assert.deepEqual(progress(site("ab", 2, 2)), { joined: false, whole: 0, volumes: 1, complete: false });
   assert.deepEqual(progress(site("abd", 2, 2)), { joined: true, whole: 0, volumes: 1, complete: false });
   assert.equal(progress(site("abc", 3, 3)).complete, false, "the old node has returned");
   assert.equal(progress(site("abd", 3, 3, "ab")).complete, false);
   assert.equal(progress(site("abd", 3, 3)).complete, true);
+  const reopened = replacementProgress(site("abcd", 3, 2, "abd"), site("abd", 3, 3), {
+    id: "c",
+    name: "D-c",
+  });
+  assert.equal(reopened.complete, true);
 });
 
-test("a shell takes each name in the replacement's commands as one word", () => {
+test("a shell takes each name in the commands of a join as one word", () => {
   const name = `it's "a" $HOME; * \\ (b)`;
-  const programs = `ssh() { echo "$1"; }; isergate() { cat; printf '%s\\n' "$@"; }\n`;
-  const [join] = replacementCommands(name, "me@gw 1", "").split("\n");
-  const words = execFileSync("sh", ["-c", programs + join], { encoding: "utf8" }).split("\n");
+  const programs = `ssh() { echo "$1"; }; isergate() { cat; printf '%s\\n' "$@"; }; systemctl() { exit; }\n`;
+  const commands = joinCommands("me@gw 1", ["--replace", name, "--address", ""]);
+  const words = execFileSync("sh", ["-c", programs + commands], { encoding: "utf8" }).split("\n");
   assert.deepEqual(words, ["me@gw 1", "init", "--join", "-", "--replace", name, "--address", "", ""]);
-  assert.throws(() => replacementCommands("gw3", "-v", "gw3"), /invalid SSH login/);
+  assert.throws(() => joinCommands("-v", []), /invalid SSH login/);
   assert.deepEqual(["10.0.0.1:3262", "[fd00::1]:3262"].map(hostOf), ["10.0.0.1", "fd00::1"]);
 });

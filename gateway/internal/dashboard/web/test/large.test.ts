@@ -137,6 +137,7 @@ async function replaceDeadNode() {
   await start();
   await gone("h2", "gw3");
   await press("Add node");
+  await choose("The machine is", "running");
   await start();
   const command = await find("dialog pre", "isergate cluster join").innerText();
   await inspect("add-node");

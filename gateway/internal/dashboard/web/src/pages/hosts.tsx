@@ -8,7 +8,7 @@ import { usePoll } from "../live";
 import type { Host, Overview } from "../types";
 import { Badge, Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
 
-const listedVolumes = 4;
+const listedVolumes = 3;
 
 const nameHost = (value: Values, initiator: string, rename: boolean) =>
   call("PUT", url`v1/hosts/${value("name").trim()}`, { initiator, rename });
@@ -80,34 +80,36 @@ export function HostsPage({ overview }: { overview: Overview }) {
       </Heading>
       <RefusedLogins list={overview.refused_logins} />
       <Card>
-        <Loaded from={hosts}>
-          {(all) => (
-            <Table
-              rows={all.filter((h) => contains([h.name, h.initiator, ...h.volumes], query))}
-              id={(h) => h.initiator}
-              view={query}
-              empty={
-                query ? "No host matches the filter." : "No hosts yet. Add one, then attach a volume to it."
-              }
-              columns={{
-                Name: (h) => (
-                  <>
-                    {h.name ? <b>{h.name}</b> : <span class="muted">No name</span>}
-                    <small>{h.initiator}</small>
-                  </>
-                ),
-                Status: (h) =>
-                  h.sessions ? (
-                    <Status tone="ok" title={`Connected, ${count(h.sessions, "session")}`} />
-                  ) : (
-                    <Badge>Not connected</Badge>
+        <div class="hosts">
+          <Loaded from={hosts}>
+            {(all) => (
+              <Table
+                rows={all.filter((h) => contains([h.name, h.initiator, ...h.volumes], query))}
+                id={(h) => h.initiator}
+                view={query}
+                empty={
+                  query ? "No host matches the filter." : "No hosts yet. Add one, then attach a volume to it."
+                }
+                columns={{
+                  Name: (h) => (
+                    <>
+                      {h.name ? <b>{h.name}</b> : <span class="muted">No name</span>}
+                      <small>{h.initiator}</small>
+                    </>
                   ),
-                Volumes: (h) => <Disks host={h} />,
-                Actions: mayChange() && ((h) => <HostActions host={h} />),
-              }}
-            />
-          )}
-        </Loaded>
+                  Status: (h) =>
+                    h.sessions ? (
+                      <Status tone="ok" title={`Connected, ${count(h.sessions, "session")}`} />
+                    ) : (
+                      <Badge>Not connected</Badge>
+                    ),
+                  Volumes: (h) => <Disks host={h} />,
+                  Actions: mayChange() && ((h) => <HostActions host={h} />),
+                }}
+              />
+            )}
+          </Loaded>
+        </div>
       </Card>
     </>
   );

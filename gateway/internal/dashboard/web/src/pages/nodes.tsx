@@ -44,15 +44,12 @@ interface Props {
 }
 
 function NodeActions({ node: n, overview: o, replace }: Props) {
+  const down = n.condition === "down"; // its removal includes the drain
   return (
     <div class="inline footnote">
-      {n.condition === "down" && isAdmin() && (
-        <button class={n.maintenance_until ? undefined : "primary"} onClick={replace}>
-          Replace
-        </button>
-      )}
+      {down && isAdmin() && <button onClick={replace}>Replace</button>}
       {n.state === "up" && !n.maintenance_until && <StartMaintenance node={n} />}
-      <DrainNode node={n} overview={o} />
+      {!(down && n.state === "up") && <DrainNode node={n} overview={o} />}
       <RemoveNode node={n} overview={o} />
     </div>
   );
@@ -137,7 +134,7 @@ export function NodesPage({ overview: o }: { overview: Overview }) {
   const short = o.volumes.filter(lacksCopies).length;
   return (
     <>
-      <Heading title="Nodes">{o.member ? <AddNode /> : <EnterCluster />}</Heading>
+      <Heading title="Nodes">{o.member ? <AddNode overview={o} /> : <EnterCluster />}</Heading>
       {o.member && (
         <p>
           {o.survives?.text}

@@ -1,3 +1,4 @@
+import type { ComponentChildren } from "preact";
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
 import { isOnline, lacksCopies } from "../availability";
@@ -15,7 +16,8 @@ import { Card, Heading, Meter, Notice, Table, Tile } from "../ui";
 import { EventTable } from "./logs";
 import { VolumeTable } from "./volumes";
 
-function Tiles({ overview: o }: { overview: Overview }) {
+/** The problems follow the first row, so that a long list does not hide whether volumes are served. */
+function Tiles({ overview: o, children }: { overview: Overview; children: ComponentChildren }) {
   // A tile takes its colour from the worst of the problems that it illustrates.
   function tone(...codes: string[]) {
     const worst = o.problems.find((p) => codes.includes(p.code));
@@ -34,77 +36,86 @@ function Tiles({ overview: o }: { overview: Overview }) {
   const partial = missing > 0 && { note: `Without ${count(missing, "volume")} not reporting` };
   const load = (field: keyof Load) => sum(known, (v) => v.load?.[field]);
   return (
-    <div class="tiles">
-      <Tile
-        label="Volumes online"
-        value={`${number(online.length)} of ${number(o.volumes.length)}`}
-        note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
-        tone={tone("contract_unmet", "volume_not_served", "no_quorum")}
-      />
-      <Tile
-        label="Nodes up"
-        value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
-        note={
-          down.length
-            ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
-            : o.member
-              ? maintained.length
-                ? `In maintenance: ${maintained.map((n) => n.name).join(", ")}`
-                : "All in contact"
-              : "Standalone"
-        }
-        tone={tone("node_down", "no_quorum")}
-      />
-      <Tile
-        label="Bucket behind by"
-        value={duration(Math.max(0, ...known.map((v) => v.rpo_seconds)))}
-        note={`${bytes(sum(known, (v) => v.dirty_bytes))} to upload`}
-        tone={tone("uploads_behind", "recovery_point_missed", "bucket_unreachable", "bucket_full")}
-        {...unknown}
-      />
-      <Tile
-        label="Cache full in"
-        value={first ? duration(fullIn) : bucket?.error ? "Unknown" : "Not filling"}
-        note={
-          first ? `${first.name} fills first` : bucket?.error ? "No estimate yet" : "At the recent write rate"
-        }
-        tone={first && tone("uploads_behind", "bucket_unreachable", "bucket_full")}
-        {...(!first && unknown)}
-      />
+    <>
+      <div class="tiles">
+        <Tile
+          label="Volumes online"
+          value={`${number(online.length)} of ${number(o.volumes.length)}`}
+          note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
+          tone={tone("contract_unmet", "volume_not_served", "no_quorum")}
+        />
+        <Tile
+          label="Nodes up"
+          value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
+          note={
+            down.length
+              ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
+              : o.member
+                ? maintained.length
+                  ? `In maintenance: ${maintained.map((n) => n.name).join(", ")}`
+                  : "All in contact"
+                : "Standalone"
+          }
+          tone={tone("node_down", "no_quorum")}
+        />
+        <Tile
+          label="Bucket behind by"
+          value={duration(Math.max(0, ...known.map((v) => v.rpo_seconds)))}
+          note={`${bytes(sum(known, (v) => v.dirty_bytes))} to upload`}
+          tone={tone("uploads_behind", "recovery_point_missed", "bucket_unreachable", "bucket_full")}
+          {...unknown}
+        />
+        <Tile
+          label="Cache full in"
+          value={first ? duration(fullIn) : bucket?.error ? "Unknown" : "Not filling"}
+          note={
+            first
+              ? `${first.name} fills first`
+              : bucket?.error
+                ? "No estimate yet"
+                : "At the recent write rate"
+          }
+          tone={first && tone("uploads_behind", "bucket_unreachable", "bucket_full")}
+          {...(!first && unknown)}
+        />
+      </div>
+      {children}
       <RecentLoad />
-      <Tile
-        label="IOPS"
-        value={compact(sum(known, (v) => iops(v.load)))}
-        note={`${compact(load("read_iops"))} read, ${compact(load("write_iops"))} write`}
-        {...partial}
-      />
-      <Tile
-        label="Throughput"
-        value={`${bytes(sum(known, (v) => throughput(v.load)))}/s`}
-        note={`${bytes(load("read_bytes_per_second"))}/s read, ${bytes(load("write_bytes_per_second"))}/s write`}
-        {...partial}
-      />
-      <Tile
-        label="Stored in the bucket"
-        value={bytes(sum(known, (v) => v.stored_bytes))}
-        note={`${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`}
-        {...partial}
-      />
-      <Tile
-        label="Bucket"
-        value={
-          bucket?.error
-            ? "Unreachable"
-            : bucket?.full_since
-              ? "Full"
-              : bucket?.last_contact
-                ? "Reachable"
-                : "Unknown"
-        }
-        note={bucket?.last_contact ? `Last contact at ${clock(bucket.last_contact)}` : "No contact yet"}
-        tone={tone("bucket_unreachable", "bucket_full")}
-      />
-    </div>
+      <div class="tiles">
+        <Tile
+          label="IOPS"
+          value={compact(sum(known, (v) => iops(v.load)))}
+          note={`${compact(load("read_iops"))} read, ${compact(load("write_iops"))} write`}
+          {...partial}
+        />
+        <Tile
+          label="Throughput"
+          value={`${bytes(sum(known, (v) => throughput(v.load)))}/s`}
+          note={`${bytes(load("read_bytes_per_second"))}/s read, ${bytes(load("write_bytes_per_second"))}/s write`}
+          {...partial}
+        />
+        <Tile
+          label="Stored in the bucket"
+          value={bytes(sum(known, (v) => v.stored_bytes))}
+          note={`${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`}
+          {...partial}
+        />
+        <Tile
+          label="Bucket"
+          value={
+            bucket?.error
+              ? "Unreachable"
+              : bucket?.full_since
+                ? "Full"
+                : bucket?.last_contact
+                  ? "Reachable"
+                  : "Unknown"
+          }
+          note={bucket?.last_contact ? `Last contact at ${clock(bucket.last_contact)}` : "No contact yet"}
+          tone={tone("bucket_unreachable", "bucket_full")}
+        />
+      </div>
+    </>
   );
 }
 
@@ -143,11 +154,12 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
         overview={o}
         otherwise={`${role === "following" ? "Standby site; serves " : ""}${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
       />
-      <Problems overview={o} />
-      <Silences overview={o} />
-      {(!role || role === "publishing") && <FirstSteps overview={o} />}
-      {role && role !== "publishing" && <StandbySite />}
-      <Tiles overview={o} />
+      <Tiles overview={o}>
+        <Problems overview={o} />
+        <Silences overview={o} />
+        {(!role || role === "publishing") && <FirstSteps overview={o} />}
+        {role && role !== "publishing" && <StandbySite />}
+      </Tiles>
       <Coverage overview={o} />
       <SiteMirrors overview={o} />
       {role === "publishing" && <StandbySite />}
