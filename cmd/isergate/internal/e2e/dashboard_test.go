@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"html"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -91,9 +93,11 @@ func TestDashboardInBrowser(t *testing.T) {
 		case "dead-node":
 			reply = dead
 		case "replace":
-			watched.run("cluster", "drain", dead, "--wait", "2m")
-			watched.run("cluster", "remove", dead)
-			c.add(watched.bucket(), nil, prepare).run("cluster", "join", strings.TrimSpace(watched.run("cluster", "token")))
+			var commands string
+			if err := json.Unmarshal([]byte(arg), &commands); err != nil {
+				t.Fatal(err)
+			}
+			c.all = append(c.all, runJoinCommands(t, commands, watched))
 		case "owner":
 			reply = c.owner(arg).status().Name
 		case "copies":
@@ -121,6 +125,23 @@ func TestDashboardInBrowser(t *testing.T) {
 		}
 		return reply
 	})
+}
+
+// runJoinCommands runs the dashboard's commands for a new machine, and returns its node. Shell functions
+// stand in for ssh, which reaches live, and for systemctl, at which the test starts the node itself.
+func runJoinCommands(t *testing.T, commands string, live *gatewayProcess) *gatewayProcess {
+	g := newGatewayOn(t, live.bucket(), "")
+	flags := fmt.Sprintf("--dir %s/etc --data-dir %s", g.dir, g.data())
+	for _, listener := range []string{"portal", "cluster", "api", "dashboard", "metrics"} {
+		_, port, _ := net.SplitHostPort(freeAddress(t))
+		flags += fmt.Sprintf(" --%s-port %s", listener, port)
+	}
+	functions := fmt.Sprintf(`ssh() { shift 2; %[1]q "$@" --api %[2]q; }; isergate() { %[1]q "$@" %[3]s; }; systemctl() { exit 0; }`, binary, live.api(), flags)
+	if r := execute(t, live.env, "sh", "-c", functions+"\n"+commands); r.code != exitOK {
+		t.Fatalf("%s: exit %d\n%s", commands, r.code, r.stderr)
+	}
+	g.env, g.args = live.env, []string{"serve", "--config", g.dir + "/etc/isergate.yaml", "--open"}
+	return g.start()
 }
 
 // behindProxy returns a bucket URL at which requests fail with message while the store is down.

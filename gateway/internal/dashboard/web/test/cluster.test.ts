@@ -263,6 +263,7 @@ async function replaceNode() {
   await see("dialog [role=alert]", "The replacement is complete");
   assert.equal(await ask("copies db01"), "3");
   await close();
+  await see("section", new RegExp(`^${dead}Up`));
   await visit("overview");
   await see(".verdict", "The site is healthy");
   await see(".tile", "Nodes up3 of 3");
