@@ -5,7 +5,7 @@ import { hostOfMapping, upgradePending } from "./fleet";
 import { Action, Dialog, Field, mayChange, Select, type Progress, type Values } from "./form";
 import { usePoll, type Live } from "./live";
 import { clientKinds } from "./pages/connect";
-import { quote } from "./shell";
+import { quote, removalCommands } from "./shell";
 import type { Host, HostScript, Mapping, Volume } from "./types";
 import { Commands, Loaded, Notice, Site, VolumeLink } from "./ui";
 
@@ -151,9 +151,9 @@ export const Detach = ({ volume: v, mapping: m }: { volume: Volume; mapping: Map
     submit={() => call("DELETE", url`v1/volumes/${v.uuid}/attachments/${m.host ?? ""}`)}
   >
     <p>
-      The host loses the disk at once, and the data is kept. Unmount it there first. On Linux, then remove its
-      device:
+      The host loses the disk at once, and the data is kept. First unmount it there, and remove it from
+      /etc/fstab. On Linux with multipath, also remove its devices:
     </p>
-    <Commands text={`multipath -f "$(realpath /dev/disk/by-id/dm-uuid-mpath-3${v.naa})"`} />
+    <Commands text={removalCommands(v.naa)} />
   </Action>
 );
