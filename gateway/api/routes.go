@@ -54,7 +54,7 @@ func table() []endpoint {
 		route("PATCH /v1/volumes/{name}", "changeVolume", RoleOperator, "Resize a volume or change its settings", namedBody(Service.ChangeVolume), atOwner,
 			scopedBody(policyFields+"compress max_iops max_bytes_per_second burst_seconds")),
 		route("DELETE /v1/volumes/{name}", "deleteVolume", RoleOperator, "Delete a volume", doNamedBody(Service.DeleteVolume), atOwner, orHereIfOrphaned, refresh, repeatable,
-			scopedBody("purge purge_after_seconds")),
+			scopedBody("purge purge_after_seconds", keepListed)),
 		route("POST /v1/volumes/{name}/undelete", "undeleteVolume", RoleOperator, "Bring back a volume that waits for its purge", namedBody(TrashService.UndeleteVolume), current, repeatable, propagate, scopedBody("as"), byFormerName),
 		route("PATCH /v1/volumes/{name}/labels", "changeLabels", RoleOperator, "Set and remove labels", namedBody(Labeler.ChangeLabels), scopedBody("set remove")),
 		route("PUT /v1/volumes/{name}/protection", "protectVolume", RoleOperator, "Refuse deletion, purge and rollback of a volume", named(Protector.ProtectVolume), current, propagate),

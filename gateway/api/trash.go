@@ -28,6 +28,18 @@ type Trash struct {
 	Suspended bool `json:"suspended,omitempty"`
 }
 
+// scopedPurgeAfter is the longest delay of a purge. A deletion without a purge asks to keep the data.
+const scopedPurgeAfter = 3650 * 24 * time.Hour
+
+// keepListed sends a scoped token's deletion without a purge to the trash. Otherwise its data would
+// stay in the bucket, but belong to no volume in any list or cost estimate.
+func keepListed(c *scopedCall) error {
+	if in := c.in.(*DeleteVolume); !in.Purge && in.PurgeAfterSeconds == nil {
+		in.PurgeAfterSeconds = new(scopedPurgeAfter.Seconds())
+	}
+	return nil
+}
+
 // UndeleteVolume implements TrashService.
 func (c *Client) UndeleteVolume(ctx context.Context, volume string, r UndeleteVolume) (Volume, error) {
 	return call[Volume](ctx, c, http.MethodPost, volumePath(volume)+"/undelete", r)
