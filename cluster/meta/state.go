@@ -256,6 +256,8 @@ type LUN struct {
 type ACL struct {
 	Initiator string `json:"initiator"`
 	CHAP      *CHAP  `json:"chap,omitempty"` // nil: no authentication is asked for
+	// Revision counts the replacements of the entry. It needs format level 6.
+	Revision uint64 `json:"revision,omitempty"`
 }
 
 // CHAP are the credentials of one initiator. Secrets are sealed. The mutual pair is empty for one-way authentication.

@@ -243,7 +243,7 @@ func (a *Agreed) readTarget(s *meta.State, t *meta.Target) Target {
 		entry.LUNs = append(entry.LUNs, LUN(l))
 	}
 	for _, acl := range t.ACLs {
-		entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl)})
+		entry.ACLs = append(entry.ACLs, ACL{Initiator: acl.Initiator, CHAP: a.unseal(t.Name, &acl), Previous: a.readPrevious(s, t.Name, &acl), Revision: acl.Revision})
 	}
 	return entry
 }
@@ -349,7 +349,7 @@ func (a *Agreed) writeTarget(s *meta.State, name string, t *Target) error {
 		if err != nil {
 			return err
 		}
-		n.ACLs = append(n.ACLs, meta.ACL{Initiator: acl.Initiator, CHAP: sealed})
+		n.ACLs = append(n.ACLs, meta.ACL{Initiator: acl.Initiator, CHAP: sealed, Revision: acl.Revision})
 	}
 	meta.Put(&s.Targets, &n)
 	return a.writePrevious(s, t, n.ACLs)

@@ -170,6 +170,9 @@ type ACL struct {
 	CHAP      *CHAP  `json:"chap,omitempty"` // nil: no authentication is asked for
 	// Previous is also accepted while the secrets are being rotated.
 	Previous *CHAP `json:"previous,omitempty"`
+	// Revision counts the replacements of the entry. A node that sees it change ends the initiator's
+	// sessions. It needs format level 6.
+	Revision uint64 `json:"revision,omitempty"`
 }
 
 // CHAP are the credentials of one initiator. The mutual pair is empty for

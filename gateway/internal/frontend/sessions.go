@@ -69,7 +69,7 @@ func (f *Frontend) revokeLocked(was, next *catalog.Target) {
 		if next != nil {
 			now = next.ACL(acl.Initiator)
 		}
-		if now == nil && !f.Open(was.Name) || now != nil && !stillAccepts(now, acl.CHAP) {
+		if now == nil && !f.Open(was.Name) || now != nil && !stillAccepts(now, &acl) {
 			r := &revocation{done: make(chan struct{})}
 			f.revoking[r] = true
 			go f.revoke(r, acl.Initiator, was.Name)
@@ -77,9 +77,10 @@ func (f *Frontend) revokeLocked(was, next *catalog.Target) {
 	}
 }
 
-// stillAccepts reports whether an entry kept the credentials, or is rotating away from them.
-func stillAccepts(acl *catalog.ACL, c *catalog.CHAP) bool {
-	return c.Equal(acl.CHAP) || c != nil && c.Equal(acl.Previous)
+// stillAccepts reports whether an entry was not replaced, and kept its credentials or is rotating away from them.
+func stillAccepts(now, was *catalog.ACL) bool {
+	rotating := was.CHAP != nil && was.CHAP.Equal(now.Previous)
+	return now.Revision == was.Revision && (was.CHAP.Equal(now.CHAP) || rotating)
 }
 
 func (f *Frontend) revoke(r *revocation, initiator, target string) {

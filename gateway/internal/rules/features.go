@@ -56,6 +56,10 @@ var (
 	MirrorRate = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
 	HostNames  = Feature{"host names", (*catalog.State).RequireLevel6}
 	Revert     = Feature{"reverting a volume", (*catalog.State).RequireLevel6}
+
+	ACLRevisions = Feature{"revisions of ACL entries", (*catalog.State).RequireLevel6}
+	ScopeLimits  = Feature{"--max-volumes and --max-hosts", (*catalog.State).RequireLevel6}
+	TokenRecords = Feature{"a token's creator and last use", (*catalog.State).RequireLevel6}
 )
 
 // Format3Volume is the feature of opening a stored volume that has object format 3.

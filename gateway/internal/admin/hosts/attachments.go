@@ -41,9 +41,13 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		return out, err
 	}
 	var added bool
+	var sessions map[string]int
+	if len(a.opt.Catalog.State().Targets) >= catalog.TargetLimit {
+		sessions = a.sessionCounts(ctx)
+	}
 	change := func(s *catalog.State) (err error) {
 		var t *catalog.Target
-		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want); err != nil {
+		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, sessions); err != nil {
 			return err
 		}
 		missing := t.ACL(host) == nil
@@ -121,7 +125,8 @@ func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolu
 }
 
 // attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
-func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *catalog.Target, added bool, _ error) {
+// sessions counts those of each target, or is nil if they are unknown.
+func attach(s *catalog.State, site, scope, host string, want catalog.LUN, sessions map[string]int) (_ *catalog.Target, added bool, _ error) {
 	if err := rules.Require(s, rules.Attachments); err != nil {
 		return nil, false, err
 	}
@@ -140,7 +145,7 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *ca
 	}
 	if room == nil {
 		t := s.NewHostTarget(site, scope, host)
-		reclaimHostTarget(s, scope)
+		reclaimHostTarget(s, scope, sessions)
 		if err := rules.AddTarget(s, t.Name); err != nil {
 			return nil, false, err
 		}
@@ -152,13 +157,20 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN) (_ *ca
 }
 
 // reclaimHostTarget makes room for a target by deleting that of a host without disks. Such targets
-// otherwise stay, so that a host's credentials do not change under its sessions.
-func reclaimHostTarget(s *catalog.State, scope string) {
+// otherwise stay, so that a host's credentials do not change under its sessions. A target with
+// sessions is the last resort, and is never taken from another scope.
+func reclaimHostTarget(s *catalog.State, scope string, sessions map[string]int) {
 	if len(s.Targets) < catalog.TargetLimit {
 		return
 	}
-	if i := slices.IndexFunc(s.Targets, func(t catalog.Target) bool { return t.Host != "" && t.Scope == scope && len(t.LUNs) == 0 }); i >= 0 {
-		s.Targets = slices.Delete(s.Targets, i, i+1)
+	idle := func(t *catalog.Target) bool { return sessions != nil && sessions[t.Name] == 0 }
+	own := func(t *catalog.Target) bool { return t.Scope == scope }
+	ownIdle := func(t *catalog.Target) bool { return own(t) && idle(t) }
+	for _, eligible := range []func(*catalog.Target) bool{ownIdle, idle, own} {
+		if i := slices.IndexFunc(s.Targets, func(t catalog.Target) bool { return t.Host != "" && len(t.LUNs) == 0 && eligible(&t) }); i >= 0 {
+			s.Targets = slices.Delete(s.Targets, i, i+1)
+			return
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ func TestHostWithAThousandDisks(t *testing.T) {
 	for i := range 1000 {
 		id := uuid.New()
 		s.Volumes = append(s.Volumes, catalog.Volume{ID: id, Name: fmt.Sprint("v", i)})
-		if _, added, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err != nil || !added {
+		if _, added, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, nil); err != nil || !added {
 			t.Fatalf("disk %d: %v, %v", i, added, err)
 		}
 	}
@@ -41,7 +41,7 @@ func TestAttachTakesTheLeastRecentNumber(t *testing.T) {
 		at := catalog.LUNAddress{Target: s.Targets[0].Name, Number: n}
 		s.LUNHistories = append(s.LUNHistories, &catalog.LUNHistory{LUNAddress: at, Sequence: uint64(uint8(n - oldest))})
 	}
-	if target, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: s.Volumes[0].ID}); err != nil || target.LUNs[0].Number != oldest {
+	if target, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: s.Volumes[0].ID}, nil); err != nil || target.LUNs[0].Number != oldest {
 		t.Errorf("%+v, %v", target, err)
 	}
 }
@@ -53,12 +53,20 @@ func TestAttachReclaimsAnIdleTargetAtTheLimit(t *testing.T) {
 		s.Targets = append(s.Targets, catalog.Target{Name: fmt.Sprint("t", i)})
 	}
 	s.Targets[1].Host, s.Targets[1].LUNs = "busy", []catalog.LUN{{Volume: id}}
-	s.Targets[2].Host, s.Targets[2].Scope = "idle", "other-"
-	if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err == nil {
-		t.Fatal("a target that is in use or in another scope was reclaimed")
+	s.Targets[2].Host, s.Targets[2].Scope = "logged in", "other-"
+	s.Targets[3].Host = "logged in"
+	s.Targets[4].Host, s.Targets[4].Scope = "idle", "other-"
+	s.Targets[5].Host = "idle"
+	sessions := map[string]int{"t2": 1, "t3": 1}
+	for _, want := range []string{"t5", "t4", "t3"} {
+		_, _, err := attach(s, "site", "", testHost+want, catalog.LUN{Volume: id}, sessions)
+		if err != nil || slices.ContainsFunc(s.Targets, func(t catalog.Target) bool { return t.Name == want }) {
+			t.Fatalf("%s was not reclaimed: %v", want, err)
+		}
 	}
-	s.Targets[3].Host = "idle"
-	if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}); err != nil || slices.ContainsFunc(s.Targets, func(t catalog.Target) bool { return t.Name == "t3" }) {
-		t.Error(err)
+	for _, known := range []map[string]int{sessions, nil} {
+		if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, known); err == nil {
+			t.Fatal("a target with disks, or with another scope's sessions, was reclaimed")
+		}
 	}
 }

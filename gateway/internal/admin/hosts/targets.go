@@ -86,15 +86,26 @@ func (a *Service) changeTarget(name string, change func(*catalog.State, *catalog
 }
 
 // DeleteTarget implements api.Service.
-func (a *Service) DeleteTarget(_ context.Context, target string) error {
+func (a *Service) DeleteTarget(ctx context.Context, target string) error {
+	sessions := a.sessionCounts(ctx)
 	return a.changeTarget(target, func(s *catalog.State, t *catalog.Target) error {
-		if used := a.opt.Frontend.SessionsOf(t.Name); used > 0 {
+		if used := sessions[t.Name]; used > 0 {
 			return rules.Conflict("target %s has %s: log the initiators out first, see \"isergate session list\"", t.Name, units.Count(used, "session")).Because(api.ReasonTargetInUse)
 		}
 		name := t.Name
 		s.Targets = slices.DeleteFunc(s.Targets, func(t catalog.Target) bool { return t.Name == name })
 		return nil
 	})
+}
+
+// sessionCounts counts each target's sessions on all nodes that answer.
+func (a *Service) sessionCounts(ctx context.Context) map[string]int {
+	sessions, _ := a.opt.ClusterSessions(ctx)
+	counts := map[string]int{}
+	for _, s := range sessions.Items {
+		counts[s.Target]++
+	}
+	return counts
 }
 
 // MapLUN implements api.Service.
@@ -191,14 +202,17 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 			return api.ACL{}, rules.Invalid("%w", err)
 		}
 	}
-	added := rules.DescribeACL(acl)
-	err = a.changeTarget(target, func(_ *catalog.State, t *catalog.Target) error {
+	added, revised := rules.DescribeACL(acl), false
+	err = a.changeTarget(target, func(s *catalog.State, t *catalog.Target) error {
 		if old := t.ACL(initiator); old != nil {
 			if api.IsIdempotent(ctx) && old.CHAP.Equal(acl.CHAP) {
 				added = rules.DescribeACL(*old)
 				return nil
 			}
 			was := rules.DescribeACL(*old)
+			if revised = rules.Require(s, rules.ACLRevisions) == nil; revised {
+				acl.Revision = old.Revision + 1
+			}
 			*old, added.Replaced = acl, &was
 			return nil
 		}
@@ -212,7 +226,7 @@ func (a *Service) AddACL(ctx context.Context, target string, r api.AddACL) (api.
 		return api.ACL{}, err
 	}
 	err = a.opt.Frontend.AwaitRevoked()
-	if err == nil && added.Replaced != nil { // even by an equal entry, which the reconciler does not notice
+	if err == nil && added.Replaced != nil && !revised { // without a revision, no node notices an equal entry
 		err = a.opt.Frontend.Server.DropInitiator(ctx, initiator, iscsi.NormalizeName(target))
 	}
 	if err != nil {
