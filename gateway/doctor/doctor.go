@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/disks"
 )
 
 // Result is the outcome of a check.
@@ -36,12 +37,13 @@ const Timeout = 15 * time.Second
 // Run checks the gateway of a complete configuration, whether it is running or not. It writes
 // only temporary files and probe objects, and removes them.
 func Run(ctx context.Context, c *config.Config) []Finding {
-	gateway := checkGateway(ctx, c.API.Socket)
+	gateway := checkGateway(ctx, c)
 	store, skew := checkStore(ctx, c)
 	return slices.Concat(checkLimits(c), checkRDMA(ctx, c), checkDisks(ctx, c), store, []Finding{checkClock(clockSynchronized(), skew)}, checkKeys(ctx, c.Encryption), gateway)
 }
 
-func checkGateway(ctx context.Context, socket string) []Finding {
+func checkGateway(ctx context.Context, c *config.Config) []Finding {
+	socket := c.API.Socket
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	failed := func(err error) []Finding {
@@ -65,6 +67,9 @@ func checkGateway(ctx context.Context, socket string) []Finding {
 	found = append(found, notices...)
 	if cluster, err := node.Cluster(ctx); err == nil { // findings has reported an error
 		found = slices.Concat(found, checkZones(cluster.Survives), checkPeers(ctx, cluster, status.NarrowLinks...))
+	}
+	if hasEncryptedVolumes(ctx, node) {
+		found = append(found, checkDiskEncryption(c, disks.EncryptionOf)...)
 	}
 	return found
 }
