@@ -14,6 +14,7 @@ type modelHandover struct {
 	from   *modelSite
 	level  uint8
 	copies []*modelCopy
+	listed []*modelCopy // also those that an earlier command may have been about to unlist
 }
 
 func (t simTurn) follows() bool   { return t.site.state.Standby.Role == catalog.Following }
@@ -105,7 +106,7 @@ func (t simTurn) handOver() {
 	t.site.afterwards = append(t.site.afterwards, func() {
 		to := t.bucketAt(t.site.state.Standby.URL)
 		if begins && !t.publishes() {
-			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, t.site.state.Level, staying})
+			to.handovers = append(either(to.rolledBack, to.handovers, nil), &modelHandover{t.site, t.site.state.Level, staying, copies})
 		}
 		for _, c := range staying {
 			if c.leaving = false; c.gone && !c.lossAccepted {
@@ -152,7 +153,7 @@ func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelA
 func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket) {
 	for _, b := range t.buckets {
 		for _, h := range b.handovers {
-			for _, c := range h.copies {
+			for _, c := range h.listed {
 				if c.modelVolume == a.modelVolume && !c.purgeAt.IsZero() && !c.held() {
 					a.purgeAt = c.purgeAt
 				}
