@@ -376,3 +376,21 @@ func TestEmptiedBucketCancelsNoClone(t *testing.T) {
 		})
 	}
 }
+
+// The mirror is the bucket of the site that the volume was restored from, which has written on.
+func TestSwitchSparesAFormerSitesWrites(t *testing.T) {
+	simulated(t, func(t *testing.T) {
+		ctx, former := t.Context(), newMirroredSite(t, 1)
+		noError(t, former.RemoveMirror(ctx, "second"))
+		s := newSimSite(t, former.toMirror.Bucket)
+		noError(t, errorOf(s.RestoreVolume(ctx, api.RestoreVolume{From: s.link.url, Volume: "v0", Force: true})))
+		former.write("v0", 'b')
+		s.write("v0", 'c')
+		noError(t, errorOf(s.AddMirror(ctx, api.AddMirror{Name: "back", URL: former.link.url, Force: true})))
+		_, err := s.SwitchToMirror(ctx, "back", api.SwitchToMirror{AllowLoss: true})
+		if err == nil || !strings.Contains(err.Error(), "the mirror has another history") {
+			t.Errorf("the switch returned %v", err)
+		}
+		noError(t, former.named("v0").Engine().CheckOwner(ctx))
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -49,4 +50,34 @@ func (r *rig) wantNoCopyBack(v *cache.Volume, content []byte) {
 	}
 	r.content[v.ID()] = content
 	r.restore(r.copyOf(r.first), v.ID(), cache.RestoreOptions{})
+}
+
+// The restored volume's mirror is the bucket of its former owner.
+func TestCheckBehindFindsAFormerOwnersWrites(t *testing.T) {
+	for _, wroteOn := range []bool{false, true} {
+		run(t, nil, func(r *rig) {
+			v := r.create("v")
+			r.must(r.mirror.Wait(r.ctx, v.ID()))
+			r.set.Remove(r.mirror)
+			other := r.restore(r.second, v.ID(), cache.RestoreOptions{})
+			if wroteOn {
+				r.write(v, 1)
+			}
+			rolledBack := r.copyOf(r.first)
+			r.write(other, 1)
+			u := other.Uploaded()
+			check := func(name string, u volumelog.Uploaded, source objectstore.Bucket, refused bool) {
+				err := (&volumelog.Pair{From: source, To: r.first}).CheckBehind(r.ctx, v.ID(), u)
+				if refused && !errors.Is(err, volumelog.ErrDiverged) || !refused && err != nil {
+					r.t.Errorf("the former owner wrote on: %v; %s: %v", wroteOn, name, err)
+				}
+			}
+			check("the owner remembers its restore", u, nil, wroteOn)
+			restarted := volumelog.Uploaded{Epoch: u.Epoch, Generation: u.Generation, Writer: u.Writer}
+			check("its bucket is intact", restarted, r.second, wroteOn)
+			check("its bucket was rolled back", restarted, rolledBack, true)
+			check("its bucket was emptied", restarted, objectstore.NewMem(), true)
+			check("its bucket is lost", restarted, nil, true)
+		})
+	}
 }

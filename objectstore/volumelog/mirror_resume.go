@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/internal/format"
 )
@@ -19,6 +21,38 @@ type Gap struct {
 	Snapshots  *SnapshotTable
 	Entries    iter.Seq2[Entry, error] // read twice
 	Keys       *Keys
+}
+
+// CheckBehind returns ErrDiverged unless the copy only lags behind the owner, so that BridgeGap would
+// discard none of its writes. Beyond CheckHistory, it finds a former owner that has gone on writing there.
+// From may be nil. If it is readable, it supplies the terms that the owner does not remember.
+func (b *Pair) CheckBehind(ctx context.Context, id uuid.UUID, u Uploaded) error {
+	if err := b.CheckHistory(ctx, id, u); err != nil {
+		return err
+	}
+	end, err := readReceipt(ctx, steady(b.To), id)
+	ofFormerOwner := end != Receipt{} && end.Position.Epoch < u.Epoch && end.Writer.Node != toolNode
+	if err != nil || !ofFormerOwner {
+		return err
+	}
+	l := u.lineage()
+	if l.Locate(end.Point()) == lineage.Unknown && b.From != nil {
+		if stored, err := ReadLineage(ctx, b.From, id, end.Position.Epoch); err == nil && stored.Last().Epoch <= u.Epoch {
+			for _, t := range l.From(stored.Last().Epoch + 1) { // a rollback may have erased them
+				stored = stored.Append(t)
+			}
+			l = stored
+		}
+	}
+	switch l.Locate(end.Point()) {
+	case lineage.Forked:
+		return fmt.Errorf("%w: node %v has made writes there that this site does not have", ErrDiverged, end.Writer.Node)
+	case lineage.Unknown:
+		if lineage.RestoredSince(end.Generation, u.Generation) { // otherwise both owners are of one site
+			return fmt.Errorf("%w: node %v wrote it last there, and no record shows that the later restore has kept those writes", ErrDiverged, end.Writer.Node)
+		}
+	}
+	return ctx.Err()
 }
 
 // BridgeGap lets an owner continue in a copy that ends too early. It records the objects that the

@@ -68,7 +68,7 @@ func (m *move) acceptGap(ctx context.Context, u volumelog.Uploaded, cause error)
 	if m.engine == nil || u.Epoch == 0 {
 		return cause
 	}
-	if err := (&volumelog.Pair{To: m.to}).CheckHistory(ctx, m.id, u); errors.Is(err, volumelog.ErrDiverged) {
+	if err := (&volumelog.Pair{From: m.from, To: m.to}).CheckBehind(ctx, m.id, u); errors.Is(err, volumelog.ErrDiverged) {
 		return api.Errorf(api.CodeConflict, "%w", err).Because(reasonDiverged)
 	} else if err != nil {
 		return err
