@@ -162,3 +162,28 @@ func TestAnotherSitesPinDoesNotCompleteAClone(t *testing.T) {
 		}
 	})
 }
+
+// Another site's mirror has begun a first copy into the volume's bucket, and has then diverged.
+func TestVerifyClearsTheMarkOfAnUnfinishedCopy(t *testing.T) {
+	for _, emptied := range []bool{false, true} {
+		run(t, withoutScheduledScrub, func(r *rig) {
+			r.set.Remove(r.mirror)
+			v, err := r.engine.Create(r.ctx, r.config("v"))
+			r.must(errors.Join(err, v.Wait(r.ctx, cache.Object)))
+			time.Sleep(time.Minute)
+			if emptied {
+				r.damage(r.first, false, r.list(r.first, dirOf(v, "log/"))...)
+			}
+			r.content[v.ID()] = make([]byte, volumeBytes)
+			r.write(v, 1)
+			r.must(r.first.PutIfAbsent(r.ctx, "incomplete/"+v.ID().String()+".mirror", []byte("x")))
+			_, err = v.Verify(r.ctx)
+			r.must(err)
+			report, err := volumelog.Examine(r.ctx, r.first, v.ID(), volumelog.Need{})
+			if err := errors.Join(err, report.RecordErr()); err != nil {
+				r.t.Errorf("emptied %v: %v", emptied, err)
+			}
+			r.restore(r.first, v.ID(), cache.RestoreOptions{})
+		})
+	}
+}

@@ -168,6 +168,9 @@ func (c *Checker) checkpointPastDamage(ctx context.Context) error {
 	if err := c.home.Uploads.Do(ctx, c.home.WriteCheckpoint); err != nil {
 		return err
 	}
+	if err := c.clearCopyMark(ctx); err != nil {
+		return err
+	}
 	c.update(func(s *Damage) { s.bridge(known) })
 	return nil
 }

@@ -51,3 +51,14 @@ func (c *Checker) RepairRecords(ctx context.Context) error {
 		return c.destage.RepairSettings(ctx)
 	})
 }
+
+// clearCopyMark removes the mark of an unfinished first copy, for which a restore refuses the volume.
+// Another site's mirror can leave one after the bucket was emptied. The caller has found that the log
+// leads to the owner's position, so the volume cannot pass for an older state.
+func (c *Checker) clearCopyMark(ctx context.Context) error {
+	marked, err := volumelog.ClearCopyMark(ctx, c.home.Bucket, c.env.ID)
+	if marked && err == nil {
+		c.env.Event("warning", "bucket_repaired", "the mark of an unfinished copy would have stopped a restore, and has been removed")
+	}
+	return err
+}

@@ -194,6 +194,11 @@ func (c *Checker) verifyLog(ctx context.Context, checker *volumelog.MapChecker, 
 				continue
 			}
 		}
+		if found == "" && (share == nil || share.first()) {
+			if err := c.clearCopyMark(ctx); err != nil {
+				return err
+			}
+		}
 		if found != "" || c.inventory(share).Window == (volumelog.Window{}) { // one window cannot clear another's finding
 			c.update(func(s *Damage) { s.Log = found })
 		}
