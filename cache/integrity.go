@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -94,25 +96,31 @@ func (v *Volume) CheckOwner(ctx context.Context) error { return v.integrity.Chec
 func (v *Volume) Term() (volumelog.Term, error) { return v.integrity.Term() }
 
 // ProbeBuckets makes one request to each bucket in which this node has opened an epoch. If that shows an
-// object to be missing, its volume gets a scrub pass, and the next volume is probed. This finds an
-// emptied bucket, which still accepts uploads. It does nothing if the scrub is off.
+// object to be missing, its volume gets a scrub pass. After that, or any other new damage, the bucket's
+// other volumes are probed too. This finds an emptied bucket, which still accepts uploads. It does
+// nothing if the scrub is off.
 func (e *Engine) ProbeBuckets(ctx context.Context) {
-	byBucket := map[string][]*Volume{}
+	byBucket := map[string][]*integrity.Checker{}
 	for _, v := range e.all() { // in varying order
 		url := v.home.Bucket.URL()
-		byBucket[url] = append(byBucket[url], v)
+		byBucket[url] = append(byBucket[url], v.integrity)
 	}
 	var probes sync.WaitGroup
 	for _, volumes := range byBucket {
-		probes.Go(func() {
-			for _, v := range volumes {
-				if v.integrity.Probe(ctx) {
-					return
-				}
-			}
-		})
+		probes.Go(func() { integrity.ProbeBucket(ctx, volumes) })
 	}
 	probes.Wait()
+}
+
+// NoteLoss reports that a volume's bucket had lost an object, which the caller has put back. The volume
+// gets a scrub pass, unless the scrub is off or the volume is not open. NoteLoss does not wait for it.
+func (e *Engine) NoteLoss(id uuid.UUID) {
+	e.mu.Lock()
+	v := e.volumes[id]
+	e.mu.Unlock()
+	if v != nil {
+		v.integrity.Suspect()
+	}
 }
 
 // integrityHost implements integrity.Host.

@@ -135,8 +135,9 @@ func (n *Node) newMirrors() {
 			s := state()
 			return s.KeepsMirrorRecords()
 		},
-		Leader: func() bool { return n.monitor.Coordinator() },
-		Event:  n.events.Emit, Logger: n.log,
+		NoteLoss: func(id uuid.UUID) { n.engine.NoteLoss(id) },
+		Leader:   func() bool { return n.monitor.Coordinator() },
+		Event:    n.events.Emit, Logger: n.log,
 		MemoryBytes: int64(n.cfg.MirrorMemory()) * 2 / 3, // the last third is for downloads
 	})}
 	n.mirrors.Ready = func() bool { return n.member == nil || n.member.Ready() == nil }

@@ -61,7 +61,10 @@ func run(t *testing.T, tune func(*cache.Options), test func(*rig)) {
 		r.ctx, cancel = context.WithTimeout(t.Context(), 30*24*time.Hour)
 		defer cancel()
 		r.from, r.to = faulty.Wrap(distant{r.first}), faulty.Wrap(distant{checked{r.second, r}})
-		r.set = NewSet(Options{Volumes: VolumesOf(func() []*cache.Volume { return r.polled.Load().Volumes() }), Level5: r.level5.Load, Logger: slog.New(slog.DiscardHandler)})
+		r.set = NewSet(Options{
+			Volumes: VolumesOf(func() []*cache.Volume { return r.polled.Load().Volumes() }), Level5: r.level5.Load,
+			NoteLoss: func(id uuid.UUID) { r.polled.Load().NoteLoss(id) }, Logger: slog.New(slog.DiscardHandler),
+		})
 		r.engine = r.newEngine(func(o *cache.Options) {
 			if o.Mirrors = r.set; tune != nil {
 				tune(o)

@@ -52,8 +52,11 @@ type Options struct {
 	// Leader reports whether this node does the work that belongs to no volume. Several may overlap.
 	// By default it does.
 	Leader func() bool
-	Event  func(severity, kind string, volume uuid.UUID, text string)
-	Logger *slog.Logger
+	// NoteLoss is told of a volume whose lost object a comparison has put back into the source. Only
+	// the owner can find other losses, and the repair has removed the sign that it looks for.
+	NoteLoss func(uuid.UUID)
+	Event    func(severity, kind string, volume uuid.UUID, text string)
+	Logger   *slog.Logger
 	// MemoryBytes bounds the uploads that all mirrors together keep in memory. Objects that they
 	// download take up to half as much again. Each mirror gets an equal share. The default is 128 MiB.
 	MemoryBytes int64
@@ -99,6 +102,9 @@ func NewSet(o Options) *Set {
 		o.Leader = func() bool { return true }
 	}
 	o.Poll, o.Probe = cmp.Or(o.Poll, pollEvery), cmp.Or(o.Probe, probeEvery)
+	if o.NoteLoss == nil {
+		o.NoteLoss = func(uuid.UUID) {}
+	}
 	if o.Event == nil {
 		o.Event = func(string, string, uuid.UUID, string) {}
 	}

@@ -292,6 +292,9 @@ func (s *stream) sync(ctx context.Context) error {
 			volumelog.Position{Epoch: s.epoch, Seq: owed.Position.Seq - 1})
 	}
 	s.m.noteRepairs(s.id, got.Repaired)
+	if got.PutBack > 0 {
+		s.m.set.opt.NoteLoss(s.id)
+	}
 	s.change(func() {
 		s.syncing, s.filled, s.replaced = false, s.filled+got.Copied, s.replaced+int64(got.Repaired)
 		if err = cmp.Or(err, ctx.Err()); err != nil {

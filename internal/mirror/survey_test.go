@@ -116,3 +116,41 @@ func TestMapIsRebuiltWithoutTheOpenObject(t *testing.T) {
 		r.wantHealed(v)
 	})
 }
+
+// The comparison puts back the object that the probe would miss.
+func TestComparisonBeforeTheProbeStartsASurvey(t *testing.T) {
+	run(t, withoutScheduledScrub, func(r *rig) {
+		v := r.create("v")
+		r.nextEpoch(v)
+		r.must(r.mirror.Wait(r.ctx, v.ID()))
+		r.damage(r.first, false, r.list(r.first, "")...)
+		r.write(v, 1)
+		r.restart()
+		time.Sleep(time.Minute)
+		r.engine.ProbeBuckets(r.ctx)
+		r.wantHealed(v)
+		r.wait(v)
+	})
+}
+
+// The scrub's turn can repair some volumes of an emptied bucket before the probe, which takes the
+// volumes in random order.
+func TestProbePassesRepairedVolumes(t *testing.T) {
+	run(t, withoutScheduledScrub, func(r *rig) {
+		var all []*cache.Volume
+		for i := range 8 {
+			all = append(all, r.create(fmt.Sprint(i)))
+		}
+		r.wait(all...)
+		r.damage(r.first, false, r.list(r.first, "")...)
+		for i := 0; i < len(all); i += 2 {
+			r.write(all[i], 1)
+			r.engine.NoteLoss(all[i].ID())
+		}
+		time.Sleep(time.Minute)
+		r.engine.ProbeBuckets(r.ctx)
+		for _, v := range all {
+			r.wantHealed(v)
+		}
+	})
+}

@@ -45,6 +45,7 @@ type Synced struct {
 	Snapshots *SnapshotTable
 	Beyond    []objectstore.Info // in the source, and not copied because they follow an upload in flight
 	Repaired  int                // corrupt objects of the copy that were replaced
+	PutBack   int                // lost objects of the source that were put back; also set with an error
 	Copied    int64              // objects that the last pass added to the copy
 	Newest    objectstore.Info   // of the objects that the copy had before the last pass
 }
@@ -53,15 +54,17 @@ type Synced struct {
 // buckets. The copy stays restorable throughout, or is marked as incomplete if it is the first.
 // Sync returns ErrFenced unless epoch is the source's last. An epoch of 0 matches any.
 func (b *Pair) Sync(ctx context.Context, id uuid.UUID, epoch uint64) (Synced, error) {
-	for round, repaired := 1, 0; ; round++ {
+	for round, repaired, putBack := 1, 0, 0; ; round++ {
 		s, again, err := b.syncOnce(ctx, id, epoch)
 		if d := (*differsError)(nil); errors.As(err, &d) {
-			if again = b.repairUnchecked(ctx, id, epoch, d.key); !again {
+			if again = b.repairUnchecked(ctx, id, epoch, d.key); again {
+				putBack++
+			} else {
 				again, err = b.explain(ctx, id, d.key, err, &repaired)
 			}
 		}
 		if !again || round == mirrorRounds {
-			s.Repaired = repaired
+			s.Repaired, s.PutBack = repaired, putBack
 			return s, err
 		}
 	}

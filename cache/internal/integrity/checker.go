@@ -79,8 +79,9 @@ type Checker struct {
 	bridge    work.Trigger
 	scrub     work.Task
 	survey    work.Trigger
-	continued atomic.Uint64 // an epoch; see Probe
-	lostEpoch atomic.Uint64 // see Probe
+	continued atomic.Uint64 // an epoch; see probe
+	lostEpoch atomic.Uint64 // see probe
+	newDamage atomic.Bool   // since the last ProbeBucket
 	scrubbed  atomic.Pointer[time.Time]
 	recording work.Turnstile // held while the record in the bucket is written
 

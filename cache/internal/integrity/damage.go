@@ -25,7 +25,7 @@ type Damage struct {
 	Objects map[string]damagedData `json:"objects,omitempty"` // by key
 	Attach  string                 `json:"attach,omitempty"`  // why the log cannot be continued
 	Log     string                 `json:"log,omitempty"`     // damage that a checkpoint repairs
-	// Surveys counts the calls of suspect that no survey has followed yet.
+	// Surveys counts the calls of Suspect that no survey has followed yet.
 	Surveys int `json:"surveys,omitempty"`
 
 	key     string // why the bucket has no usable wrapped key
@@ -145,6 +145,7 @@ func (c *Checker) update(change func(*Damage)) {
 
 	switch {
 	case s.summary != "" && old.summary == "":
+		c.newDamage.Store(true)
 		c.env.Event("error", "bucket_damaged", s.summary)
 	case s.summary == "" && old.summary != "":
 		c.env.Event("info", "bucket_damage_cleared", "the damaged objects are repaired, no longer needed, or accepted as lost")

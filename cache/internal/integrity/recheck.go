@@ -92,7 +92,7 @@ func (c *Checker) recheckDamage(ctx context.Context) error {
 		ok, err := c.home.Intact(ctx, o.Position)
 		if !ok && err == nil {
 			if ok, err = c.repairFromMirror(ctx, o.Position); ok {
-				c.suspect() // before the damage is cleared
+				c.Suspect() // before the damage is cleared
 			}
 		}
 		if !ok {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -13,8 +14,8 @@ import (
 // the known damage would not show therefore starts a survey, which is a scrub pass that reads no share
 // of the data. The volume counts as damaged until that has finished, also after a restart or failover.
 
-// suspect starts a survey, unless the scrub is off.
-func (c *Checker) suspect() {
+// Suspect starts a survey, unless the scrub is off.
+func (c *Checker) Suspect() {
 	if c.node.ScrubInterval > 0 {
 		c.requireSurvey()
 	}
@@ -66,24 +67,46 @@ func (c *Checker) Continued(p volumelog.Position) {
 	}
 }
 
-// Probe reads the object that opens an epoch, which is never collected, and starts a survey if that is
+// ProbeBucket probes volumes of one bucket until it finds an intact one. After a loss it probes them
+// all, because a volume that was repaired or created since proves nothing about the others.
+func ProbeBucket(ctx context.Context, volumes []*Checker) {
+	all := false
+	for _, c := range volumes {
+		all = c.newDamage.Swap(false) || all
+	}
+	for _, c := range volumes {
+		switch intact, err := c.probe(ctx); {
+		case errors.Is(err, objectstore.ErrNotFound):
+			all = true
+		case err != nil:
+			if all {
+				c.newDamage.Store(true) // for the next call
+			}
+			return
+		case intact && !all:
+			return
+		}
+	}
+}
+
+// probe reads the object that opens an epoch, which is never collected, and starts a survey if that is
 // missing. It prefers the epoch that the node has continued, because the bucket may have been emptied
 // just before its own began. It makes no request if the node has opened no epoch, or has reported the
-// start of its own as lost. answered says that the bucket has the object, or is unreachable.
-func (c *Checker) Probe(ctx context.Context) (answered bool) {
+// start of its own as lost.
+func (c *Checker) probe(ctx context.Context) (intact bool, err error) {
 	w := c.home.Writer()
 	if w == nil || c.node.ScrubInterval == 0 || c.env.Serving() != nil || c.lostEpoch.Load() == w.Term().Epoch {
-		return false
+		return false, nil
 	}
 	epoch := cmp.Or(c.continued.Load(), w.Term().Epoch)
-	_, err := volumelog.ReadHeader(ctx, c.home.Bucket, c.env.ID, volumelog.Position{Epoch: epoch})
-	if !errors.Is(err, objectstore.ErrNotFound) {
-		return true
+	_, err = volumelog.ReadHeader(ctx, c.home.Bucket, c.env.ID, volumelog.Position{Epoch: epoch})
+	if home.IsDamage(err) && !errors.Is(err, objectstore.ErrNotFound) { // corrupt, but not removed
+		return true, nil
 	}
-	if c.ConfirmOwner(ctx) == nil && c.home.Writer() == w {
+	if errors.Is(err, objectstore.ErrNotFound) && c.ConfirmOwner(ctx) == nil && c.home.Writer() == w {
 		c.continued.Store(0)
 		c.lostEpoch.Store(epoch)
-		c.suspect()
+		c.Suspect()
 	}
-	return false
+	return err == nil, err
 }
