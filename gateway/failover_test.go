@@ -112,7 +112,7 @@ func TestCommandsFollowAFailover(t *testing.T) {
 		bodies := map[string]string{
 			"changeVolume": `{"size_bytes": 2097152}`, "renameVolume": `{"name": "renamed"}`, "waitVolume": `{"level": "object"}`,
 			"createSnapshot": `{"name": "new"}`, "changeSnapshot": `{"retain": true}`, "cloneVolume": `{"name": "clone", "snapshot": "s"}`,
-			"rollbackVolume": `{"snapshot": "s"}`, "collectVolume": `{"wait": true}`,
+			"rollbackVolume": `{"snapshot": "s"}`, "revertVolume": `{"snapshot": "s"}`, "collectVolume": `{"wait": true}`,
 		}
 		routes := ownerRoutes(site.nodes[0].gateway())
 		if len(routes) < 24 {

@@ -46,7 +46,7 @@ func TestRepointAfterTheBucketMoved(t *testing.T) {
 	g.args[slices.Index(g.args, from)] = to
 	g.start().writeOps(h)
 
-	wantWords(t, g.run("status"), "Other bucket", "unreachable since", "bucket_mismatch", "set bucket.url")
+	wantWords(t, g.run("status", "--details"), "Other bucket", "unreachable since", "bucket_mismatch", "set bucket.url")
 	for name, want := range map[string]string{
 		"isergate_object_store_up": "0", `isergate_bucket_up{bucket="` + from + `"}`: "0", `isergate_bucket_up{bucket="` + to + `"}`: "1",
 	} {
