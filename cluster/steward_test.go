@@ -227,8 +227,8 @@ func TestVoters(t *testing.T) {
 		{"three", []node{{'v', well, "", ""}, {'n', well, "", ""}, {'n', well, "", ""}}, "promote 1"},
 		{"three, one to go", []node{{'v', well, "", ""}, {'v', well, "", ""}, {'n', well, "", ""}}, "promote 2"},
 		{"a voter is ill", []node{{'v', well, "", ""}, {'v', ill, "", ""}, {'v', well, "", ""}}, "none"},
-		{"a voter is ill, and another could", []node{{'v', well, "", ""}, {'v', ill, "", ""}, {'v', well, "", ""}, {'n', well, "", ""}}, "promote 3"},
-		{"and does", []node{{'v', well, "", ""}, {'v', ill, "", ""}, {'v', well, "", ""}, {'v', well, "", ""}}, "demote 1"},
+		{"a voter is ill, and another could", []node{{'v', well, "", ""}, {'v', ill, "", ""}, {'v', well, "", ""}, {'n', well, "", ""}}, "demote 1"}, // four voters with one down survive no further loss
+		{"four voters, one ill", []node{{'v', well, "", ""}, {'v', ill, "", ""}, {'v', well, "", ""}, {'v', well, "", ""}}, "demote 1"},
 		{"a voter drains, and another could", []node{{'v', well, "", ""}, {'v', well, "", meta.Draining}, {'v', well, "", ""}, {'n', well, "", ""}}, "promote 3"},
 		{"one zone has two", []node{{'v', well, "a", ""}, {'v', well, "a", ""}, {'v', well, "b", ""}, {'n', well, "c", ""}}, "promote 3"},
 		{"five is enough", []node{{'v', well, "", ""}, {'v', well, "", ""}, {'v', well, "", ""}, {'v', well, "", ""}, {'v', well, "", ""}, {'n', well, "", ""}, {'n', well, "", ""}}, "none"},

@@ -10,10 +10,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/internal/testtier"
 )
 
@@ -22,6 +24,9 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	dir, own, seen := t.TempDir(), ownNet(t), map[string]bool{}
 	noError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
+	authority, err := sitesetup.NewAuthority(time.Now())
+	noError(t, err)
+	noError(t, os.WriteFile(dir+"/authority.key", authority, 0o600))
 	noError(t, os.Mkdir(dir+"/j", 0o700))
 	noError(t, os.Mkdir(dir+"/r", 0o700))
 	receiver := httptest.NewTLSServer(http.NotFoundHandler())
@@ -35,7 +40,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		{keys: `data_dir: DIR/d, portals: ["127.0.0.1:0"], bucket.url: "file://DIR/a", cache.journal: 160MiB, cache.segment: 32MiB, cache.read_cache: 96MiB`},
 		{keys: `cache.segment: 40MiB, cache.read_cache: 64MiB, cache.arena: 32MiB, cache.map_memory: 16MiB, cache.read_cache_memory: 16MiB,
 			cache.dirty_budget: 16MiB, cache.object: 1MiB, cache.object_age: 1s, cache.destage_parallel: 1, cache.unmet_after: 30s, cache.command_wait: 60s,
-			cache.journal_dir: DIR/j, cache.no_syncfs: true, memory: 768MiB, name: other, open: true, api.socket: DIR/s, log.level: warn, log.format: json,
+			cache.journal_dir: DIR/j, cache.no_syncfs: true, memory: 768MiB, name: other, open: true, deletion_delay: 7d, api.socket: DIR/s, log.level: warn, log.format: json,
 			iscsi.require_discovery_chap: true, iscsi.max_sessions: 64, iscsi.max_logins: 64, iser.memory: 64MiB, iser.no_crc: true, iser.no_send_invalidate: true,
 			gc.manual: true, gc.grace: 1h, gc.min_age: 1h, gc.keeps_deleted: true, gc.keep_tombstones: 14d, encryption.key_file: DIR/key,
 			scrub.disabled: true, scrub.interval: 2d, scrub.read_period: 30d, scrub.recovery_interval: 14d, scrub.no_reads: true,
@@ -50,7 +55,8 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		{keys: `cache.journal: 160MiB, cache.journal_dir: DIR/j, cache.read_cache_dir: DIR/r, demo: true,
 			bucket.sse: "aws:kms", bucket.sse_kms_key_id: k, bucket.storage_class: STANDARD_IA,
 			api.listen: "127.0.0.1:0", api.tls_cert: DIR/tls.crt, api.tls_key: DIR/tls.key, api.token_file: DIR/key,
-			dashboard.tls_cert: DIR/tls.crt, dashboard.tls_key: DIR/tls.key, webhook.token_file: DIR/key, webhook.format: slack, webhook.url: "` + receiver.URL + `"`,
+			dashboard.tls_cert: DIR/tls.crt, dashboard.tls_key: DIR/tls.key, dashboard.loopback: true, api.authority_key: DIR/authority.key, cluster.token_file: DIR/absent,
+			webhook.token_file: DIR/key, webhook.format: slack, webhook.url: "` + receiver.URL + `"`,
 			move: "/e/journal /j/journal", warning: "cluster.witness has no effect"},
 		{keys: `cache.journal_dir: ""`, warning: "the journal is still in " + dir + "/j"},
 	} {

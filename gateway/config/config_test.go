@@ -31,6 +31,7 @@ portals:
   - "[::1]:3260,redirect=owner"
   - 10.0.0.2:3260,transport=iser
 open: true
+deletion_delay: 7d
 demo: false
 memory: 768MiB
 api:
@@ -39,6 +40,7 @@ api:
   tls_cert: /etc/isergate/tls.crt
   tls_key: /etc/isergate/tls.key
   token_file: /etc/isergate/token
+  authority_key: /etc/isergate/authority.key
 metrics:
   listen: 127.0.0.1:9464
   no_volume_histograms: true
@@ -51,6 +53,7 @@ dashboard:
   listen: 0.0.0.0:8444
   tls_cert: /etc/isergate/web.crt
   tls_key: /etc/isergate/web.key
+  loopback: true
 iscsi:
   require_discovery_chap: true
   max_sessions: 100
@@ -86,6 +89,7 @@ cluster:
   zone: rack1
   witness: false
   lease: 2s
+  token_file: /etc/isergate/join
 encryption:
   key_file: /etc/isergate/master.key
   key_command:
@@ -109,7 +113,7 @@ func TestLoadFull(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := Config{
-		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key", false},
+		Dashboard:  Dashboard{"0.0.0.0:8444", "/etc/isergate/web.crt", "/etc/isergate/web.key", true},
 		Encryption: Encryption{KeyFile: "/etc/isergate/master.key"},
 		Name:       "gw1",
 		Webhook:    Webhook{"https://alerts.example.com/hook", "/etc/isergate/hook", "slack"},
@@ -117,24 +121,25 @@ func TestLoadFull(t *testing.T) {
 		Scrub:      Scrub{true, 2 * time.Hour, 168 * time.Hour, true, 48 * time.Hour},
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0), new(500.0), &map[string]MirrorPrices{}},
 
-		DataDir: "/var/lib/isergate",
-		Bucket:  Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
-		Portals: []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", "", ""}, {"[::1]:3260", "", "auto", "owner", ""}, {"10.0.0.2:3260", "", "iser", "", ""}},
-		Open:    true,
-		Memory:  768 * units.MiB,
-		API:     API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token", ""},
-		Metrics: Metrics{"127.0.0.1:9464", true},
-		Log:     Log{"debug", "json"},
-		Debug:   Debug{"127.0.0.1:6060"},
-		ISCSI:   ISCSI{true, 100, 10},
-		ISER:    ISER{64 * units.MiB, true, true},
+		DataDir:       "/var/lib/isergate",
+		Bucket:        Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
+		Portals:       []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", "", ""}, {"[::1]:3260", "", "auto", "owner", ""}, {"10.0.0.2:3260", "", "iser", "", ""}},
+		Open:          true,
+		DeletionDelay: 168 * time.Hour,
+		Memory:        768 * units.MiB,
+		API:           API{"/run/isergate/api.sock", "0.0.0.0:8443", "/etc/isergate/tls.crt", "/etc/isergate/tls.key", "/etc/isergate/token", "/etc/isergate/authority.key"},
+		Metrics:       Metrics{"127.0.0.1:9464", true},
+		Log:           Log{"debug", "json"},
+		Debug:         Debug{"127.0.0.1:6060"},
+		ISCSI:         ISCSI{true, 100, 10},
+		ISER:          ISER{64 * units.MiB, true, true},
 		Cache: Cache{8 * units.GiB, 32 * units.MiB, 64 * units.MiB, 128 * units.MiB, 100e9, 256 * units.MiB, units.GiB, 4 * units.MiB,
 			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, "/mnt/nvme", "/mnt/ssd", true},
 		Destage: Destage{100 << 20, "Europe/Berlin", []Window{{
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
 		}}, nil},
-		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second, false, ""},
+		Cluster: Cluster{"0.0.0.0:3262", "gw1.example.com:3262", "rack1", 2 * time.Second, false, "/etc/isergate/join"},
 	}
 	if c.Destage.zone.String() != "Europe/Berlin" {
 		t.Errorf("%v", c.Destage.zone)
