@@ -116,6 +116,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 		}
 	}()
 	s.options = api.Options{Service: n.service, Router: admin.Router(n.service), View: topology, Audit: n.audit, Metrics: n.Metrics(), Logger: n.log}
+	s.options.Caller = api.Caller{Socket: true}
 	local := api.Handler(s.options)
 	s.options.Caller = api.Caller{Token: true, DeletionDelay: n.cfg.DeletionDelay}
 	start := func(listener net.Listener, handler http.Handler) {

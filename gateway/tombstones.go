@@ -59,7 +59,7 @@ func (n *Node) expiryOf(url string) (e volumelog.Expiry, ok bool) {
 			if m == nil || m.Err() != nil {
 				return e, false
 			}
-			e.Mirrors, keep = append(e.Mirrors, m.To), max(keep, entry.DeleteAfter)
+			e.Mirrors, keep = append(e.Mirrors, m.To), max(keep, entry.DeleteAfter, n.cfg.DeletionDelay)
 		}
 	}
 	e.Before = time.Now().Add(-keep)

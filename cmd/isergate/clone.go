@@ -134,7 +134,9 @@ including later ones. For a mapped or protected volume, and for an undo, use "is
 		if at.given {
 			state = "its state as of " + exactly(v.AsOf)
 		}
-		return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is rolled back to %s.\n", v.Name, state) })
+		return c.print(v, func(w io.Writer) {
+			fmt.Fprintf(w, "Volume %s is rolled back to %s.%s\n", v.Name, state, keptCopy(ctx, node, "its previous content"))
+		})
 	})
 	return cmd
 }

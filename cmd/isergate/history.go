@@ -85,6 +85,9 @@ func printHistorySet(w io.Writer, v api.Volume) {
 		return
 	}
 	fmt.Fprintf(w, "It keeps a history of %s: see \"isergate volume history %s\".\n", formatSeconds(v.History.Seconds), v.Name)
+	if !v.History.NextAt.IsZero() {
+		fmt.Fprintf(w, "Because of deletion_delay, the shorter window takes effect only at %s.\n", when(&v.History.NextAt))
+	}
 }
 
 func (c *cli) volumeHistory() *cobra.Command {

@@ -56,6 +56,7 @@ var keyFlags = []struct{ key, flag, value, usage string }{
 	{"cache.journal_dir", "journal-dir", "", "separate journal directory"},
 	{"cache.read_cache", "read-cache", "4GiB", "read cache size"},
 	{"cache.read_cache_dir", "read-cache-dir", "", "separate read cache directory"},
+	{"deletion_delay", "deletion-delay", "", "how long anything that a token deletes stays recoverable, such as 7d"},
 	{"webhook.url", "webhook", "", "URL that receives problems"},
 }
 

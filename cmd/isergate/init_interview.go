@@ -51,6 +51,9 @@ func (s *setup) interview(ctx context.Context, in io.Reader) error {
 	for _, name := range []string{"address", "zone", "data-dir", "journal", "journal-dir", "read-cache", "read-cache-dir"} {
 		q.askFlag(ctx, name, further && (name == "journal" || name == "read-cache"))
 	}
+	if q.typed && !further {
+		q.askFlag(ctx, "deletion-delay", false)
+	}
 	if !q.typed && !further {
 		q.askKeys(ctx)
 	}

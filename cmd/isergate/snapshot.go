@@ -222,6 +222,9 @@ func (c *cli) snapshotDelete() *cobra.Command {
 			if err := node.DeleteSnapshot(ctx, volume, name); err != nil {
 				return err
 			}
+			if kept := keptCopy(ctx, node, "it"); kept != "" {
+				return c.done("Snapshot %s@%s deleted.%s", volume, name, kept)
+			}
 			left, _ := node.Snapshots(ctx, volume) // only for the hint
 			for _, s := range slices.Backward(left) {
 				if s.Deleted && (s.Name == name || s.UUID == name) {

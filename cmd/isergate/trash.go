@@ -15,11 +15,24 @@ func trashVolume(ctx context.Context, node *api.Client, v api.Volume, r api.Dele
 	if err := node.DeleteVolume(ctx, v.UUID, r); err != nil {
 		return "", err
 	}
+	return trashed(ctx, node, v, fmt.Sprintf("Volume %s deleted.", v.Name)), nil // it may have been purged or undeleted since
+}
+
+// trashed says until when the trash keeps a volume, or returns otherwise if it does not have it.
+func trashed(ctx context.Context, node *api.Client, v api.Volume, otherwise string) string {
 	now, err := node.Volume(ctx, v.UUID)
-	if err != nil || now.Trash == nil { // it has been purged or undeleted since
-		return fmt.Sprintf("Volume %s deleted.", v.Name), nil
+	if err != nil || now.Trash == nil {
+		return otherwise
 	}
-	return fmt.Sprintf("Volume %s deleted; it will be purged %s. To bring it back, run: isergate volume undelete %s", now.Trash.Name, purgeTime(now.Trash), now.Name), nil
+	return fmt.Sprintf("Volume %s deleted; it will be purged %s. To bring it back, run: isergate volume undelete %s", now.Trash.Name, purgeTime(now.Trash), now.Name)
+}
+
+// keptCopy is the sentence to add after a token has deleted a snapshot or rolled a volume back, or "".
+func keptCopy(ctx context.Context, node *api.Client, what string) string {
+	if me, _ := node.WhoAmI(ctx); me.DeletionDelaySeconds > 0 { // only for the hint
+		return fmt.Sprintf(` Because of deletion_delay, a copy of %s is kept for %s: see "isergate volume list --deleted".`, what, formatSeconds(me.DeletionDelaySeconds))
+	}
+	return ""
 }
 
 func purgeTime(t *api.Trash) string {

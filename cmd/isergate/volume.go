@@ -406,7 +406,10 @@ func (c *cli) deleteVolume(ctx context.Context, node *api.Client, name string, r
 	if r.Lost && !r.Purge && v.State != "fenced" {
 		outcome += " Discarded " + v.Discarded() + "."
 	}
-	return outcome, node.DeleteVolume(ctx, name, r)
+	if err := node.DeleteVolume(ctx, name, r); err != nil || v.UUID == "" {
+		return outcome, err
+	}
+	return trashed(ctx, node, v, outcome), nil // a token's deletion may only have been put off
 }
 
 // deleted says what became of a volume that was v before.

@@ -30,6 +30,8 @@ type Principal struct {
 	Name  string `json:"name"`
 	Role  Role   `json:"role"`
 	Scope Scope  `json:"scope,omitzero"`
+	// DeletionDelaySeconds is the caller's deletion delay, in the reply of WhoAmI.
+	DeletionDelaySeconds float64 `json:"deletion_delay_seconds,omitempty"`
 }
 
 // Authenticator names the caller of a request. An open stream calls it again before each event.

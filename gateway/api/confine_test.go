@@ -26,7 +26,9 @@ func TestScopeRules(t *testing.T) {
 }
 
 func TestScopedTokenNeedsAScopeRouter(t *testing.T) {
-	scoped := func(*http.Request) (Principal, bool) { return Principal{"t", RoleOperator, Scope{Prefix: "p"}}, true }
+	scoped := func(*http.Request) (Principal, bool) {
+		return Principal{Name: "t", Role: RoleOperator, Scope: Scope{Prefix: "p"}}, true
+	}
 	h := Handler(Options{Service: struct{ Service }{}, Auth: AuthenticatorFunc(scoped), Logger: slog.New(slog.DiscardHandler)})
 	w := httptest.NewRecorder()
 	if h.ServeHTTP(w, httptest.NewRequest("GET", "/v1/volumes", nil)); w.Code != http.StatusForbidden {

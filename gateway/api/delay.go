@@ -8,8 +8,9 @@ import (
 
 // Caller is what a Service knows about the origin of a request, besides its scope.
 type Caller struct {
-	// Token is false for the node's own socket, and for the node's own work.
-	Token bool
+	// Socket marks a request to this node's own socket, and Token one from outside, also through
+	// another node. A node's own work has neither.
+	Socket, Token bool
 	// DeletionDelay is how long whatever the request deletes, shortens or rolls back must stay
 	// recoverable. It is 0 without Token.
 	DeletionDelay time.Duration

@@ -187,7 +187,10 @@ func serveOpenAPI(_ Service, _ request, w http.ResponseWriter) error {
 	return nil
 }
 
-func whoAmI(_ Service, c request, _ none) (Principal, error) { return c.principal, nil }
+func whoAmI(_ Service, c request, _ none) (Principal, error) {
+	c.principal.DeletionDelaySeconds = CallerOf(c.ctx).DeletionDelay.Seconds()
+	return c.principal, nil
+}
 
 func mapLUN(s Service, c request, in MapLUN) (LUN, error) {
 	if in.From != "" { // the node opens a URL of the caller's choice

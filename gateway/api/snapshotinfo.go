@@ -32,4 +32,5 @@ type ExportedSnapshot struct {
 	VolumeUUID string `json:"volume_uuid"`
 	Labels     Labels `json:"labels,omitempty"`
 	Retain     bool   `json:"retain,omitempty"`
+	Guarded    bool   `json:"guarded,omitempty"` // retained by a caller without a scope
 }

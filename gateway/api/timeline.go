@@ -22,6 +22,9 @@ type HistoryWindow struct {
 	ClockStepped bool `json:"clock_stepped,omitempty"`
 	// Gaps counts the known gaps, in a Volume. Timeline.Gaps lists them.
 	Gaps int `json:"gaps,omitempty"`
+	// NextSeconds replaces Seconds at NextAt, if that is given. The deletion delay has postponed it.
+	NextSeconds float64   `json:"next_seconds,omitempty"`
+	NextAt      time.Time `json:"next_at,omitzero"`
 }
 
 // Timeline describes a volume's history.

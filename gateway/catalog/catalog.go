@@ -125,6 +125,8 @@ type Volume struct {
 	Lowered Lowered `json:"lowered,omitzero"`
 	// Reverting qualifies Rollback: the volume keeps its LUNs, and refuses I/O. It needs format level 6.
 	Reverting bool `json:"reverting,omitempty"`
+	// Deferred needs format level 6.
+	Deferred Deferred `json:"deferred,omitzero"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.

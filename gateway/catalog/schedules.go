@@ -45,6 +45,9 @@ type Schedule struct {
 	// These need format level 5. Selected volumes form no group, and keep a history of at least History.
 	Select  *Selection    `json:"select,omitempty"`
 	History time.Duration `json:"history_ns,omitempty"`
+
+	// Spared needs format level 6. Equal ignores it.
+	Spared Spared `json:"spared,omitzero"`
 }
 
 // Tiers says how many periods of each length keep their first snapshot.

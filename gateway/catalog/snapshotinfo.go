@@ -18,6 +18,8 @@ type SnapshotInfo struct {
 	Volume uuid.UUID         `json:"volume"`
 	Labels map[string]string `json:"labels,omitempty"` // replaced, never modified
 	Retain bool              `json:"retain,omitempty"` // the snapshot prevents the volume's purge
+	// Guarded means that a caller without a scope has retained it. It needs format level 6.
+	Guarded bool `json:"guarded,omitempty"`
 }
 
 func (s *State) searchSnapshotInfo(id uuid.UUID) (int, bool) {
@@ -71,7 +73,7 @@ func (s *State) importSnapshotInfos(from *State) {
 var snapshotInfoList = settingList[SnapshotInfo, uuid.UUID]{
 	prefix: "snapshot-info/", key: func(x *SnapshotInfo) uuid.UUID { return x.ID },
 	equal: func(a, b *SnapshotInfo) bool {
-		return a.ID == b.ID && a.Volume == b.Volume && a.Retain == b.Retain && maps.Equal(a.Labels, b.Labels)
+		return a.ID == b.ID && a.Volume == b.Volume && a.Retain == b.Retain && a.Guarded == b.Guarded && maps.Equal(a.Labels, b.Labels)
 	},
 	resolve: func(s *meta.State, x *SnapshotInfo) bool { return s.Volume(x.Volume) != nil },
 }

@@ -28,7 +28,7 @@ func (a *Service) NewToken(ctx context.Context, r api.NewToken) (api.Token, erro
 		valid = keyTokenValid
 	}
 	switch {
-	case r.Keys && api.CallerOf(ctx).Token: // whoever can use the socket can read the keys anyway
+	case r.Keys && !api.CallerOf(ctx).Socket: // whoever can use the socket can read the keys anyway
 		return api.Token{}, api.Errorf(api.CodeForbidden, "permission denied: only a node's own socket issues a token that hands out keys: run the command on a node, without --api")
 	case r.Keys && (r.Reusable || valid < time.Second || valid > maxKeyTokenValid):
 		return api.Token{}, rules.Invalid("a token that hands out keys works once, and its lifetime must be 1 second to 1 hour")

@@ -30,6 +30,8 @@ type Service struct {
 	Set     *mirror.Set
 	State   func() catalog.State
 	Buckets *buckets.Set
+	// MinDelay is the least time for which every mirror keeps what was deleted from its source.
+	MinDelay time.Duration
 	// Ready reports whether State has been current since the node started. Before the first quorum
 	// it may be from before a change of role.
 	Ready func() bool
@@ -108,7 +110,7 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		return r.bucket, err
 	}
 	r.mirror = s.Set.Add(mirror.Config{
-		Name: entry.Name, DeleteAfter: entry.DeleteAfter, Secret: entry.RecordKey, Rate: r.rate.Load,
+		Name: entry.Name, DeleteAfter: max(entry.DeleteAfter, s.MinDelay), Secret: entry.RecordKey, Rate: r.rate.Load,
 		From: objectstore.WithLimit(s.Buckets.Untapped(entry.Source), sourceRequests),
 		To:   &buckets.Lazy{Location: func() string { return entry.URL }, Open: open},
 		Duty: func() mirror.Duty { return s.Duty(&entry) },

@@ -125,6 +125,14 @@ func (h history) expired(rule retention.Rule, now time.Time) history {
 	return out
 }
 
+// without removes the spared snapshots.
+func (h history) without(spared catalog.Spared, now time.Time) history {
+	for i, own := range h {
+		h[i] = filter(own, func(s api.Snapshot) bool { return !spared.Includes(Taken([]api.Snapshot{s})[0], now) })
+	}
+	return h
+}
+
 // WouldExpire returns the existing snapshots that a schedule would delete if it began now.
 func (g Group) WouldExpire(ctx context.Context, x catalog.Schedule, now time.Time) ([]api.Snapshot, error) {
 	rule, err := x.Rule()
@@ -138,7 +146,7 @@ func (g Group) WouldExpire(ctx context.Context, x catalog.Schedule, now time.Tim
 			h[i] = append(h[i], api.Snapshot{Name: nameAt(x, now), Schedule: x.Name})
 		}
 	}
-	return slices.Concat(h.expired(rule, now)...), err
+	return slices.Concat(h.expired(rule, now).without(x.Spared, now)...), err
 }
 
 // remove deletes up to pruneBatch of each volume's expired snapshots, oldest first, and reports

@@ -87,7 +87,7 @@ func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
 	for _, x := range schedules {
 		key := jobKey{x.Name, x.Volumes[0]}
 		j := old[key]
-		if j != nil && j.Equal(x) {
+		if j != nil && j.Equal(x) && j.Spared == x.Spared {
 			delete(old, key)
 		} else {
 			j = &job{Schedule: x}
@@ -226,7 +226,7 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 		taken, err := g.take(ctx, lists, nameAt(x, now), x.Name)
 		if err != nil {
 			// Pruning may remove the cause, such as the snapshot limit or a lack of space.
-			_, _ = s.prune(ctx, g, x, h.upToLastGroup().expired(rule, now)) // the retry repeats it
+			_, _ = s.prune(ctx, g, x, h.upToLastGroup().expired(rule, now).without(x.Spared, now)) // the retry repeats it
 			return false, err
 		}
 		for i := range h {
@@ -236,7 +236,7 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 	if !prune {
 		return false, nil
 	}
-	return s.prune(ctx, g, x, h.expired(rule, now))
+	return s.prune(ctx, g, x, h.expired(rule, now).without(x.Spared, now))
 }
 
 // prune deletes nothing for a schedule that has been replaced, which this node may not know yet.

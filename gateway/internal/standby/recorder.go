@@ -28,9 +28,10 @@ const (
 
 // RecorderOptions add what a record has beyond the published configuration.
 type RecorderOptions struct {
-	Identity func() Identity
-	Setup    func() (sitesetup.Setup, error)
-	Event    func(severity, kind string, volume uuid.UUID, text string)
+	Identity      func() Identity
+	DeletionDelay time.Duration
+	Setup         func() (sitesetup.Setup, error)
+	Event         func(severity, kind string, volume uuid.UUID, text string)
 }
 
 // Recorder keeps the site's Record current in each bucket that holds its volumes. It acts on the
@@ -186,7 +187,7 @@ var errSetup = errors.New("cannot read the site's shared files")
 
 // build returns the record of a catalogue, without its time, or nil if the bucket has none of its volumes.
 func (r *Recorder) build(state *catalog.State, d Destination) (*Record, error) {
-	record := &Record{Config: *r.p.Config(state, d), Identity: r.opt.Identity()}
+	record := &Record{Config: *r.p.Config(state, d), Identity: r.opt.Identity(), DeletionDelay: r.opt.DeletionDelay}
 	if len(record.Volumes) == 0 {
 		return nil, nil
 	}

@@ -100,7 +100,7 @@ func (c *Config) Inheritances(planned bool) []Volume {
 	for _, x := range c.Export.Snapshots {
 		id, idErr := uuid.Parse(x.UUID)
 		if volume, err := uuid.Parse(x.VolumeUUID); err == nil && idErr == nil { // the import reports an invalid one
-			snapshots[x.VolumeUUID] = append(snapshots[x.VolumeUUID], catalog.SnapshotInfo{ID: id, Volume: volume, Labels: x.Labels, Retain: x.Retain})
+			snapshots[x.VolumeUUID] = append(snapshots[x.VolumeUUID], catalog.SnapshotInfo{ID: id, Volume: volume, Labels: x.Labels, Retain: x.Retain, Guarded: x.Guarded})
 		}
 	}
 	for _, x := range c.Export.Volumes {

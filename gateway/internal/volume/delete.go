@@ -101,7 +101,7 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 	if entry == nil {
 		return api.Errorf(api.CodeNotFound, "volume %s is deleted", v.Name()).Because(api.ReasonVolumeNotFound)
 	}
-	if err := cmp.Or(rules.Allow(entry, rules.Delete), checkUnmapped(state, entry), checkRetained(entry, d.request)); err != nil {
+	if err := cmp.Or(rules.Allow(entry, rules.Delete), checkUnmapped(state, entry), CheckRetained(entry, d.request)); err != nil {
 		return err
 	}
 	for target, lun := range state.SnapshotLUNs(v.ID) {

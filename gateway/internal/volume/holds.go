@@ -69,7 +69,8 @@ func (in Inherited) apply(site *catalog.State, entry *catalog.Volume, restored *
 	}
 	if holds, retained := restored.Holds(); !in.Planned {
 		for _, id := range retained {
-			records.SetSnapshotInfo(catalog.SnapshotInfo{ID: id, Volume: entry.ID, Labels: records.SnapshotInfo(id).Labels, Retain: true})
+			was := records.SnapshotInfo(id)
+			records.SetSnapshotInfo(catalog.SnapshotInfo{ID: id, Volume: entry.ID, Labels: was.Labels, Retain: true, Guarded: was.Guarded})
 		}
 		if name := holds.UndeletedAs; entry.Trashed() && name != "" && holds.Deleted.Equal(entry.Trash.Deleted) {
 			if entry.Trash = (catalog.Trash{}); site.Volume(name) == nil && catalog.CheckVolumeName(name) == nil {

@@ -29,6 +29,10 @@ func (s *Set) housekeeping(ctx context.Context) {
 			if v.tidy(ctx) != nil {
 				wait = maxRetry
 			}
+			if next := v.shortenHistoryIfDue(ctx); next > 0 {
+				wait = min(wait, next)
+				s.chores.add(v.ID)
+			}
 			if v.Entry().Trashed() {
 				s.chores.add(v.ID)
 			} else {

@@ -58,7 +58,8 @@ func (v *Volume) withPast(ctx context.Context, state volumelog.PastState, use fu
 	})
 }
 
-// SetHistory sets for how long the volume keeps its past states; 0 turns history off.
+// SetHistory sets for how long the volume keeps its past states; 0 turns history off. Under a
+// deletion delay, a shorter window takes effect after that.
 func (v *Volume) SetHistory(ctx context.Context, keep time.Duration) error {
 	return v.changeHistory(ctx, keep, true)
 }
@@ -75,11 +76,26 @@ func (v *Volume) changeHistory(ctx context.Context, keep time.Duration, shorten 
 	if err != nil {
 		return err
 	}
-	if !shorten { // only a served volume knows its window
-		if err := engine.Serving(); err != nil || keep <= engine.History().Keep {
+	delay := api.CallerOf(ctx).DeletionDelay
+	if !shorten || delay > 0 { // only a served volume knows its window
+		if err := engine.Serving(); err != nil {
 			return err
 		}
 	}
+	switch old := engine.History().Keep; {
+	case !shorten && keep <= old:
+		return nil
+	case delay > 0 && keep < old:
+		return v.deferHistory(keep, time.Now().Add(delay))
+	case shorten && !v.Entry().Deferred.HistoryAt.IsZero():
+		if err := v.deferHistory(0, time.Time{}); err != nil {
+			return err
+		}
+	}
+	return v.storeHistory(ctx, engine, keep)
+}
+
+func (v *Volume) storeHistory(ctx context.Context, engine *cache.Volume, keep time.Duration) error {
 	old := engine.History().Keep
 	if err := engine.SetHistory(ctx, keep); err != nil || keep == old {
 		return err

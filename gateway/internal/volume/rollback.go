@@ -28,6 +28,9 @@ func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
 		if err := endCommands(ctx, engine); err != nil {
 			return err
 		}
+		if err := v.keepContent(ctx); err != nil {
+			return err
+		}
 		if err := engine.Rollback(ctx, to.ID.String()); err != nil {
 			return err
 		}

@@ -191,7 +191,7 @@ func (v *Volume) setWriteCache(enabled bool) error {
 }
 
 // Rename changes the volume's name.
-func (v *Volume) Rename(name string) error {
+func (v *Volume) Rename(ctx context.Context, name string) error {
 	old := v.Name()
 	if name == old {
 		return nil
@@ -208,7 +208,9 @@ func (v *Volume) Rename(name string) error {
 		if s.Volume(name) != nil {
 			return errNameTaken(name)
 		}
-		return v.edit(func(entry *catalog.Volume) { entry.Name = name })(s)
+		return rules.KeepSchedules(ctx, s, s.VolumeByID(v.ID), func() error {
+			return v.edit(func(entry *catalog.Volume) { entry.Name = name })(s)
+		})
 	}); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"context"
 	"maps"
 
 	"github.com/google/uuid"
@@ -8,10 +9,11 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 // ChangeSnapshot changes a snapshot's record in the catalogue.
-func (v *Volume) ChangeSnapshot(name string, r api.ChangeSnapshot) (cache.Snapshot, error) {
+func (v *Volume) ChangeSnapshot(ctx context.Context, name string, r api.ChangeSnapshot) (cache.Snapshot, error) {
 	v.deletingSnapshot.Lock()
 	defer v.deletingSnapshot.Unlock()
 	s, err := v.findSnapshot(name)
@@ -25,15 +27,21 @@ func (v *Volume) ChangeSnapshot(name string, r api.ChangeSnapshot) (cache.Snapsh
 		if entry := state.VolumeByID(v.ID); entry == nil || entry.Deleting != nil {
 			return v.errDeleted()
 		}
-		return ChangeSnapshotInfo(state, v.ID, s.ID, r)
+		if r.Retain != nil && !*r.Retain && state.SnapshotInfo(s.ID).Guarded {
+			if err := rules.KeepGuard(ctx, "release snapshot %s@%s, which an administrator has retained", v.Name(), s.Name); err != nil {
+				return err
+			}
+		}
+		return ChangeSnapshotInfo(state, v.ID, s.ID, r, api.ScopeOf(ctx) == api.Scope{})
 	})
 	return s, err
 }
 
-// ChangeSnapshotInfo applies a request to a draft of the catalogue.
-func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.ChangeSnapshot) error {
+// ChangeSnapshotInfo applies a request to a draft of the catalogue. With guard, retaining the snapshot
+// also guards it against scoped tokens.
+func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.ChangeSnapshot, guard bool) error {
 	was := s.SnapshotInfo(snapshot)
-	info := catalog.SnapshotInfo{ID: snapshot, Volume: volume, Labels: map[string]string{}, Retain: was.Retain}
+	info := catalog.SnapshotInfo{ID: snapshot, Volume: volume, Labels: map[string]string{}, Retain: was.Retain, Guarded: was.Guarded}
 	maps.Copy(info.Labels, was.Labels)
 	for _, key := range r.Remove {
 		delete(info.Labels, key)
@@ -41,6 +49,7 @@ func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.Chan
 	maps.Copy(info.Labels, r.Set)
 	if r.Retain != nil {
 		info.Retain = *r.Retain
+		info.Guarded = info.Retain && (was.Guarded || guard && rules.Require(s, rules.DeletionDelay) == nil)
 	}
 	if err := catalog.CheckLabels(info.Labels); err != nil {
 		return api.Errorf(api.CodeInvalid, "%w", err)
@@ -67,9 +76,9 @@ func (v *Volume) forgetSnapshot(id uuid.UUID) error {
 	return err
 }
 
-// checkRetained refuses to take retained snapshots away. Lost alone leaves them in the bucket, and
+// CheckRetained refuses to take retained snapshots away. Lost alone leaves them in the bucket, and
 // is the only way to delete a volume that is not served.
-func checkRetained(entry *catalog.Volume, r api.DeleteVolume) error {
+func CheckRetained(entry *catalog.Volume, r api.DeleteVolume) error {
 	if entry.Retained == 0 || r.Lost && !r.Purge {
 		return nil
 	}

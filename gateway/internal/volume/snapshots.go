@@ -60,6 +60,23 @@ func (v *Volume) findSnapshot(name string) (cache.Snapshot, error) {
 
 // DeleteSnapshot deletes a snapshot that no LUN maps.
 func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
+	return v.deleteSnapshot(ctx, name, func(*catalog.State, cache.Snapshot) error { return nil })
+}
+
+// DeleteSnapshotOnRequest is DeleteSnapshot within the caller's scope and deletion delay.
+func (v *Volume) DeleteSnapshotOnRequest(ctx context.Context, name string) error {
+	return v.deleteSnapshot(ctx, name, func(state *catalog.State, s cache.Snapshot) (err error) {
+		if s.Schedule != "" || state.SnapshotInfo(s.ID).Guarded {
+			err = rules.KeepGuard(ctx, "delete snapshot %s@%s, which an administrator has scheduled or retained", v.Name(), s.Name)
+		}
+		if err != nil {
+			return err
+		}
+		return v.keepSnapshot(ctx, s)
+	})
+}
+
+func (v *Volume) deleteSnapshot(ctx context.Context, name string, prepare func(*catalog.State, cache.Snapshot) error) error {
 	engine, err := v.Served()
 	if err != nil {
 		return err
@@ -78,6 +95,9 @@ func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
 		if lun.Snapshot.ID == s.ID {
 			return v.errSnapshotMapped(target, lun)
 		}
+	}
+	if err := prepare(&state, s); err != nil {
+		return err
 	}
 	if err = engine.DeleteSnapshot(ctx, s.ID.String()); err == nil {
 		v.announceSnapshot(s, "snapshot_deleted", "deleted")
@@ -174,6 +194,9 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 		out.Origin = APIOrigin(state, parent)
 	}
 	out.History = APIHistory(engine.History(), time.Now())
+	if d := v.Entry().Deferred; !d.HistoryAt.IsZero() {
+		out.History.NextSeconds, out.History.NextAt = d.History.Seconds(), d.HistoryAt
+	}
 	s := engine.SnapshotSummary()
 	out.History.Gaps = s.HistoryGaps
 	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {

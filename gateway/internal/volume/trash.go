@@ -2,6 +2,7 @@ package volume
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,7 +64,7 @@ func trashName(s *catalog.State, entry *catalog.Volume) string {
 }
 
 // Undelete takes a volume out of the trash, under the given name.
-func (v *Volume) Undelete(name string) error {
+func (v *Volume) Undelete(ctx context.Context, name string) error {
 	release, err := v.set.reserve(catalog.Volume{ID: uuid.New(), Name: name})
 	if err != nil {
 		return err
@@ -80,6 +81,9 @@ func (v *Volume) Undelete(name string) error {
 			return api.Errorf(api.CodeConflict, "another volume is now named %s: choose another name with --as", name).Because(api.ReasonAlreadyExists)
 		}
 		if err := rules.VolumeLimit(s).Admit(); err != nil && !s.TrashCounts() {
+			return err
+		}
+		if err := noteUndeletion(api.CallerOf(ctx), s, entry); err != nil {
 			return err
 		}
 		entry.Name, entry.Trash = name, catalog.Trash{}

@@ -109,6 +109,9 @@ func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.Ackno
 	}
 	return a.changeLedger(ctx, func(ctx context.Context) error {
 		if id == string(api.ProblemPurgeSuspended) {
+			if err := api.CallerOf(ctx).RequireSocket("resume suspended purges"); err != nil {
+				return err
+			}
 			return a.opt.Volumes.ResumePurges(ids)
 		}
 		if err := a.opt.Ledger.Acknowledge(ctx, ids, r.Before); err != nil {

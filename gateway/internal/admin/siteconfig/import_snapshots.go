@@ -179,7 +179,7 @@ func (m *merge) snapshotInfos(s *catalog.State) error {
 		if err := rules.Require(s, rules.SnapshotInfo); err != nil {
 			return err
 		}
-		if err := volume.ChangeSnapshotInfo(s, v.ID, id, api.ChangeSnapshot{Set: x.Labels, Retain: &x.Retain}); err != nil {
+		if err := volume.ChangeSnapshotInfo(s, v.ID, id, api.ChangeSnapshot{Set: x.Labels, Retain: &x.Retain}, x.Guarded); err != nil {
 			return fmt.Errorf("snapshot %s@%s: %w", v.Name, id, err)
 		}
 		m.change("snapshot label %s@%s --retain=%t", v.Name, id, x.Retain)

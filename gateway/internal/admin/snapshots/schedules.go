@@ -59,7 +59,7 @@ func (a *Service) confirmSchedule(x catalog.Schedule) error {
 			v := state.VolumeByID(id)
 			return !state.Covers(has, v) || !rules.Allows(v, rules.Modify)
 		})
-		if committed.Equal(x) {
+		if committed.Equal(x) && committed.Spared == x.Spared {
 			return nil
 		}
 	}
@@ -199,6 +199,9 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 			return rules.Conflict("schedule %s already exists for %s, and schedule names are global: choose another name, or change it with --replace",
 				x.Name, covered).Because(api.ReasonAlreadyExists)
 		}
+		if err := spare(ctx, s, &x); err != nil {
+			return err
+		}
 		return PutSchedule(s, x)
 	}
 	if !r.DryRun {
@@ -220,6 +223,22 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 		out.Expired = len(out.WouldDelete)
 	}
 	return out, err
+}
+
+// spare exempts the existing snapshots from x for the caller's deletion delay. A new schedule may
+// have the name of a deleted one, whose snapshots remain.
+func spare(ctx context.Context, s *catalog.State, x *catalog.Schedule) error {
+	delay := api.CallerOf(ctx).DeletionDelay
+	if delay == 0 {
+		return nil
+	}
+	if has := s.Schedule(x.Name); has != nil && has.Equal(*x) {
+		x.Spared = has.Spared
+		return nil
+	}
+	now := time.Now().UTC()
+	x.Spared = catalog.Spared{Before: now, Until: now.Add(delay)}
+	return rules.Require(s, rules.DeletionDelay)
 }
 
 func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []string, _ error) {

@@ -16,12 +16,12 @@ import (
 )
 
 // ChangeSnapshot implements api.SnapshotLabeler.
-func (a *Service) ChangeSnapshot(_ context.Context, name, snapshot string, r api.ChangeSnapshot) (api.Snapshot, error) {
+func (a *Service) ChangeSnapshot(ctx context.Context, name, snapshot string, r api.ChangeSnapshot) (api.Snapshot, error) {
 	if err := a.opt.Volumes.Require(rules.SnapshotInfo); err != nil {
 		return api.Snapshot{}, err
 	}
 	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) (api.Snapshot, error) {
-		s, err := v.ChangeSnapshot(snapshot, r)
+		s, err := v.ChangeSnapshot(ctx, snapshot, r)
 		return a.describeSnapshot(v, s), err
 	})
 }

@@ -121,7 +121,7 @@ func (a *Service) WaitSnapshot(ctx context.Context, name, snapshot string) (api.
 // DeleteSnapshot implements api.SnapshotService.
 func (a *Service) DeleteSnapshot(ctx context.Context, name, snapshot string) error {
 	_, err := base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) (any, error) {
-		return nil, v.DeleteSnapshot(ctx, snapshot)
+		return nil, v.DeleteSnapshotOnRequest(ctx, snapshot)
 	})
 	return err
 }

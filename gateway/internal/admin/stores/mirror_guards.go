@@ -46,9 +46,12 @@ func (a *Service) checkUnshared(ctx context.Context, entry *catalog.Mirror) erro
 	return nil
 }
 
-// AdmitRestore refuses a restore from the mirror of another site that is seen to run. It tells that
-// site of a restore that goes ahead.
+// AdmitRestore refuses a restore from the mirror of another site that is seen to run, and one that
+// gets around a deletion delay. It tells a mirror's site of a restore that goes ahead.
 func (a *Service) AdmitRestore(ctx context.Context, b objectstore.Bucket, url string, id uuid.UUID, force bool) error {
+	if err := standby.CheckDelay(ctx, b, a.opt.Keys); err != nil {
+		return err
+	}
 	state := a.opt.Catalog.State()
 	if own := state.MirrorAt(url); own != nil && a.opt.Mirrors.Duty(own) == mirror.Full {
 		return nil

@@ -73,7 +73,7 @@ func (a *Service) Mirrors(ctx context.Context) ([]api.Mirror, error) {
 
 func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, volumes []api.VolumeSummary) api.Mirror {
 	out := api.Mirror{
-		Name: entry.Name, URL: entry.URL, Source: entry.Source, DeleteAfterSeconds: entry.DeleteAfter.Seconds(),
+		Name: entry.Name, URL: entry.URL, Source: entry.Source, DeleteAfterSeconds: max(entry.DeleteAfter, a.opt.Mirrors.MinDelay).Seconds(),
 		OwnCredentials: len(entry.AccessKey) > 0, Created: entry.Created, State: api.MirrorCurrent,
 		SSE: entry.SSE, KMSKeyID: entry.KMSKeyID, StorageClass: entry.StorageClass, MaxBytesPerSecond: entry.Rate,
 	}
@@ -300,7 +300,11 @@ func (a *Service) ChangeMirror(ctx context.Context, name string, r api.ChangeMir
 		if err != nil {
 			return err
 		}
-		return cmp.Or(changeMirror(entry, r), requireMirrorLevel(s, entry))
+		was := entry.DeleteAfter
+		if err := cmp.Or(changeMirror(entry, r), requireMirrorLevel(s, entry)); err != nil || entry.DeleteAfter >= was {
+			return err
+		}
+		return api.CallerOf(ctx).RequireSocket("shorten a mirror's delay")
 	}
 	draft := a.opt.Catalog.State().Clone()
 	err := change(&draft)

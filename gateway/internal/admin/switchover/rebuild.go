@@ -65,6 +65,9 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 	if err != nil {
 		return was, err
 	}
+	if err := standby.CheckDelay(ctx, b, a.opt.Keys); err != nil {
+		return was, err
+	}
 	self := a.opt.Identity()
 	record, err := FindRecord(ctx, b, a.opt.Keys, r.Site, self.Site)
 	switch {
@@ -128,6 +131,9 @@ func checkStopped(ctx context.Context, b objectstore.Bucket, r *standby.Record) 
 
 // siteToPromote reads what a promotion or a rebuild brings back.
 func (a *Service) siteToPromote(ctx context.Context, b objectstore.Bucket, role catalog.Standby) (*standby.Site, error) {
+	if err := standby.CheckDelay(ctx, b, a.opt.Keys); err != nil {
+		return nil, err
+	}
 	if role.Rebuild == uuid.Nil {
 		return a.readSite(ctx, b)
 	}

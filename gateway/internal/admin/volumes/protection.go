@@ -8,6 +8,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -62,4 +63,21 @@ func (a *Service) checkHistoryProtection(v *volume.Volume, keep time.Duration) e
 			v.Name(), schedule, units.FormatDuration(least))
 	}
 	return rules.Allow(state.VolumeByID(v.ID), rules.ShortenHistory)
+}
+
+// keepSettings applies rules.KeepGuard to a change of a protected volume's policy or limits.
+func (a *Service) keepSettings(ctx context.Context, v *volume.Volume, p settings.Patch) error {
+	refusal := rules.KeepGuard(ctx, "change the durability or the limits of the protected volume %s", v.Name())
+	if refusal == nil {
+		return nil
+	}
+	if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just protected it
+		return err
+	}
+	was := v.Entry()
+	draft := *was
+	if err := p.Apply(a.SettingsSite(), &draft); err != nil || !was.Protected || draft.Policy == was.Policy && draft.Limits == was.Limits {
+		return err
+	}
+	return refusal
 }

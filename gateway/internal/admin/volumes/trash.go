@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
@@ -13,17 +14,47 @@ import (
 
 const maxPurgeAfter = 3650 * 24 * time.Hour
 
-func (a *Service) trashVolume(v *volume.Volume, r api.DeleteVolume) error {
+func (a *Service) trashVolume(ctx context.Context, v *volume.Volume, r api.DeleteVolume) error {
 	switch seconds := *r.PurgeAfterSeconds; {
 	case r.Purge || r.Lost:
 		return rules.Invalid("--purge-after cannot be combined with --purge or --lost")
 	case !(seconds >= 1 && seconds <= maxPurgeAfter.Seconds()):
 		return rules.Invalid("invalid time until the purge, %g seconds: use 1s to 3650d, or --purge to purge the volume now", seconds)
 	}
+	return a.trash(ctx, v, time.Duration(*r.PurgeAfterSeconds*float64(time.Second)))
+}
+
+// trash lengthens keep to what the caller's deletion delay demands.
+func (a *Service) trash(ctx context.Context, v *volume.Volume, keep time.Duration) error {
 	if err := a.opt.Volumes.Require(rules.DelayedPurge); err != nil {
 		return err
 	}
-	return v.Trash(time.Duration(*r.PurgeAfterSeconds * float64(time.Second)))
+	if delay := api.CallerOf(ctx).DeletionDelay; delay > 0 {
+		if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just undeleted it
+			return err
+		}
+		keep = max(keep, delay, time.Until(v.Entry().Deferred.PurgeAt))
+	}
+	return v.Trash(keep)
+}
+
+// deleteDelayed is DeleteVolume for a caller under a deletion delay. It returns false for a deletion
+// that discards nothing. An unfinished import is no one's only copy.
+func (a *Service) deleteDelayed(ctx context.Context, v *volume.Volume, r api.DeleteVolume) (handled bool, _ error) {
+	if err := a.opt.Volumes.Refresh(); err != nil {
+		return true, err
+	}
+	switch entry, now := v.Entry(), a.opt.Describe(v); {
+	case entry.Importing():
+	case r.Purge:
+		if err := cmp.Or[error](rules.Allow(entry, rules.Delete), volume.CheckRetained(entry, r)); err != nil {
+			return true, err
+		}
+		return true, a.trash(ctx, v, 0)
+	case r.Lost, now.State == string(cache.StateFenced) && now.DirtyBytes > 0:
+		return true, api.CallerOf(ctx).RequireSocket("discard writes that are not in the bucket")
+	}
+	return false, nil
 }
 
 // UndeleteVolume implements api.TrashService.
@@ -47,7 +78,7 @@ func (a *Service) UndeleteVolume(ctx context.Context, name string, r api.Undelet
 	v, err := a.opt.Lookup(entry.ID.String())
 	if err == nil {
 		want := catalog.Volume{ID: entry.ID, Name: as, SizeBytes: entry.SizeBytes}
-		err = a.WithinQuota(ctx, want, func(context.Context) error { return v.Undelete(as) })
+		err = a.WithinQuota(ctx, want, func(context.Context) error { return v.Undelete(ctx, as) })
 	}
 	if err != nil {
 		return api.Volume{}, err

@@ -170,6 +170,9 @@ func (a *Service) checkChange(ctx context.Context, v *volume.Volume, p settings.
 	if err == nil && p.HistorySeconds != nil {
 		err = cmp.Or(rules.Allow(&draft, rules.Read), a.checkHistoryProtection(v, settings.Duration(*p.HistorySeconds)))
 	}
+	if err == nil {
+		err = a.keepSettings(ctx, v, p)
+	}
 	size := *cmp.Or(p.SizeBytes, &draft.SizeBytes) // Resize refuses a smaller one
 	if err == nil && draft.Pinned && (p.Cache != nil || p.SizeBytes != nil) && size >= draft.SizeBytes {
 		err = a.checkPinEverywhere(ctx, v, api.CheckPin{SizeBytes: size})
@@ -178,13 +181,13 @@ func (a *Service) checkChange(ctx context.Context, v *volume.Volume, p settings.
 }
 
 // RenameVolume implements api.Renamer.
-func (a *Service) RenameVolume(_ context.Context, name string, r api.RenameVolume) (api.Volume, error) {
+func (a *Service) RenameVolume(ctx context.Context, name string, r api.RenameVolume) (api.Volume, error) {
 	if err := catalog.CheckVolumeName(r.Name); err != nil {
 		return api.Volume{}, rules.Invalid("%w", err)
 	}
 	v, err := a.opt.VolumeByName(name)
 	if err == nil {
-		err = v.Rename(r.Name)
+		err = v.Rename(ctx, r.Name)
 	}
 	if err != nil {
 		return api.Volume{}, err
@@ -199,7 +202,12 @@ func (a *Service) DeleteVolume(ctx context.Context, name string, r api.DeleteVol
 		return err
 	}
 	if r.PurgeAfterSeconds != nil {
-		return a.trashVolume(v, r)
+		return a.trashVolume(ctx, v, r)
+	}
+	if api.CallerOf(ctx).DeletionDelay > 0 {
+		if handled, err := a.deleteDelayed(ctx, v, r); handled {
+			return err
+		}
 	}
 	if v.Copy.Orphaned() && !r.Lost {
 		return api.Errorf(api.CodeUnavailable, "cannot delete volume %s: no in-sync replica is online: bring one back, or discard its dirty data with --lost and restore the volume from its bucket", v.Name()).Because(api.ReasonNoReplica)
@@ -237,13 +245,16 @@ func (a *Service) ReleaseClones(ctx context.Context, parent, clone uuid.UUID) {
 }
 
 // ChangeLabels implements api.Labeler.
-func (a *Service) ChangeLabels(_ context.Context, name string, r api.ChangeLabels) (labels api.Labels, err error) {
+func (a *Service) ChangeLabels(ctx context.Context, name string, r api.ChangeLabels) (labels api.Labels, err error) {
 	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
 		entry, err := rules.Find(s, name)
-		if err == nil {
-			labels, err = rules.ChangeLabels(s, entry.ID, r)
+		if err != nil {
+			return err
 		}
-		return err
+		return rules.KeepSchedules(ctx, s, entry, func() (err error) {
+			labels, err = rules.ChangeLabels(s, entry.ID, r)
+			return err
+		})
 	})
 	return labels, err
 }
