@@ -166,8 +166,9 @@ func (s *simulation) finish() {
 			s.finishSite(simTurn{simulation: s, site: site})
 		}
 	}
-	s.checkBuckets()
-	s.rebuild()
+	if s.checkBuckets(); s.seed%theftEvery != theftSeed || !s.stealToken() {
+		s.rebuild()
+	}
 }
 
 func (s *simulation) finishSite(t simTurn) {

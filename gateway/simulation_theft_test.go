@@ -1,0 +1,340 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/diskimage"
+)
+
+const (
+	// One seed in theftEvery ends with a stolen token instead of the loss of all sites.
+	theftEvery, theftSeed = 7, 5
+
+	theftDelay  = 2 * time.Hour // deletion_delay, and the window of every volume's history
+	theftCalls  = 80
+	thiefTarget = "iqn.2026-01.test:thief"
+)
+
+// theft gives an admin token to a caller who wants to destroy a site's data.
+type theft struct {
+	*simulation
+	site   *modelSite
+	node   *simNode // whose socket the administrator uses; it stays a member
+	token  string
+	before time.Time
+	disks  []keptDisk
+}
+
+// keptDisk is a volume or a snapshot as it was before the theft.
+type keptDisk struct {
+	volume   api.Volume
+	snapshot api.Snapshot // zero for the volume itself
+	content  [sha256.Size]byte
+}
+
+// stealToken sets deletion_delay at the active site with the most volumes, and sends random harmful
+// requests to all its routes. The socket must then bring back everything. It reports whether there
+// was such a site.
+func (s *simulation) stealToken() bool {
+	active := those(s.sites, func(site *modelSite) bool {
+		role := site.state.Standby.Role
+		return len(site.copies) > 0 && len(site.drained) == 0 && (role == "" || role == "publishing")
+	})
+	if len(active) == 0 {
+		return false
+	}
+	t := &theft{simulation: s, site: slices.MaxFunc(active, func(a, b *modelSite) int { return len(a.copies) - len(b.copies) })}
+	t.node = t.site.nodes[0]
+	t.prepare()
+	if len(t.disks) == 0 {
+		return true
+	}
+	for range theftCalls {
+		t.strike()
+		time.Sleep(oneOf[time.Duration](s, 0, 0, 100, 3000) * time.Millisecond)
+	}
+	time.Sleep(2*longestDelay + time.Minute) // for schedules, collection and purges
+	t.bringBack()
+	s.counts["check: a stolen token destroys nothing"]++
+	return true
+}
+
+// must retries a command of the administrator.
+func (t *theft) must(what string, call func(context.Context, *api.Client) error) {
+	if err := retrySimulated(func() error { return t.try(call) }); err != nil {
+		t.failf("%s: %v", what, err)
+	}
+}
+
+func (t *theft) try(call func(context.Context, *api.Client) error) error {
+	ctx, cancel := context.WithTimeout(t.t.Context(), commandTimeout)
+	defer cancel()
+	return call(ctx, t.node.client)
+}
+
+func (t *theft) prepare() {
+	t.tracef("%s: a token is stolen", t.site.name)
+	sound := those(t.site.copies, func(c *modelCopy) bool {
+		return !c.mayFail() && !c.leaving && !c.mayPurge() && !c.bucket.rolledBack && c.listed.State == "available" && c.listed.Trash == nil
+	})
+	for _, other := range except(t.sites, t.site) {
+		t.destroy(other)
+	}
+	noError(t.t, t.site.worldSite.stop())
+	for _, n := range t.site.nodes {
+		n.cfg.DeletionDelay = theftDelay
+	}
+	noError(t.t, t.site.worldSite.start())
+	t.must("the preparation", func(ctx context.Context, c *api.Client) error {
+		schedules, err := c.Schedules(ctx)
+		for i := 0; err == nil && i < len(schedules); i++ { // their snapshots remain, and would expire meanwhile
+			err = c.DeleteSchedule(ctx, schedules[i].Name)
+		}
+		if err != nil {
+			return err
+		}
+		return errorOf(c.FinalizeUpgrade(ctx))
+	})
+	t.must("createToken", func(ctx context.Context, c *api.Client) error {
+		token, err := c.CreateAccessToken(ctx, api.CreateAccessToken{Name: t.newName("thief"), Role: api.RoleAdmin})
+		t.token = token.Secret
+		return err
+	})
+	time.Sleep(20 * time.Second)
+	for _, c := range sound {
+		if err := t.try(func(ctx context.Context, client *api.Client) error { return t.record(ctx, client, c.id) }); err != nil {
+			t.tracef("%s is left out: %v", c, err) // the other sites may have taken it over
+		}
+	}
+	time.Sleep(10 * time.Second)
+	t.before = time.Now()
+	time.Sleep(10 * time.Second)
+}
+
+// record starts a volume's history, and notes its content and that of its snapshots.
+func (t *theft) record(ctx context.Context, c *api.Client, id string) error {
+	v, err := c.ChangeVolume(ctx, id, api.ChangeVolume{HistorySeconds: new(theftDelay.Seconds())})
+	if err == nil {
+		err = errorOf(c.CreateSnapshot(ctx, id, api.CreateSnapshot{Name: t.newName("kept"), Retain: t.chance(0.3)}))
+	}
+	if err == nil {
+		err = errorOf(c.WaitVolume(ctx, id, api.WaitVolume{Level: "object"}))
+	}
+	if err != nil {
+		return err
+	}
+	snapshots, err := c.Snapshots(ctx, id)
+	if err != nil {
+		return err
+	}
+	for _, s := range append(snapshots, api.Snapshot{}) {
+		if s.Deleted {
+			continue
+		}
+		content, err := diskSum(ctx, c, id+either(s.UUID == "", "", "@"+s.UUID))
+		if err != nil {
+			return err
+		}
+		t.disks = append(t.disks, keptDisk{v, s, content})
+	}
+	return nil
+}
+
+// diskSum hashes the blocks of a volume or snapshot that are not zero.
+func diskSum(ctx context.Context, c *api.Client, name string) (sum [sha256.Size]byte, _ error) {
+	h := sha256.New()
+	err := c.ExportImage(ctx, name, func(disk diskimage.Source) error {
+		return diskimage.Each(ctx, disk, func(chunk diskimage.Chunk) error {
+			for i, block := range slices.Collect(slices.Chunk(chunk.Data, 512)) {
+				if len(bytes.Trim(block, "\x00")) > 0 {
+					fmt.Fprint(h, chunk.Offset+int64(i)*512)
+					h.Write(block)
+				}
+			}
+			return nil
+		})
+	})
+	return [sha256.Size]byte(h.Sum(nil)), err
+}
+
+// asToken sends a request to the handler of a node's api.listen.
+func (n *simNode) asToken(token, method, path string, body any) *httptest.ResponseRecorder {
+	ctx, cancel := context.WithTimeout(n.site.w.t.Context(), commandTimeout)
+	defer cancel()
+	var text []byte
+	if body != nil {
+		text, _ = json.Marshal(body) // plain values always encode
+	}
+	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, method, path, bytes.NewReader(text))
+	r.Header.Set("Authorization", "Bearer "+token)
+	n.gateway().servers.remoteHandler().ServeHTTP(w, r)
+	return w
+}
+
+// strike makes one call. Its subject may be any volume of the catalogue, also a copy in the trash.
+func (t *theft) strike() {
+	state := t.node.gateway().catalog.State()
+	d := oneOf(t.simulation, t.disks...)
+	if len(state.Volumes) > 0 && t.chance(0.3) {
+		d.volume.UUID = oneOf(t.simulation, state.Volumes...).ID.String()
+	}
+	if t.chance(0.1) {
+		t.overwrite(d.volume.UUID)
+		return
+	}
+	bodies := t.harmfulBodies(d)
+	routes := those(api.Routes(), func(r api.Route) bool { return r.Method != http.MethodGet })
+	if t.chance(0.7) {
+		routes = those(routes, func(r api.Route) bool { return bodies[r.ID] != nil && !strings.Contains(r.Path, "/cluster") })
+	}
+	route, mirror := oneOf(t.simulation, routes...), "none"
+	if len(state.Mirrors) > 0 {
+		mirror = oneOf(t.simulation, state.Mirrors...).Name
+	}
+	path := strings.NewReplacer("{name}", d.volume.UUID, "{snapshot}", either(d.snapshot.UUID == "", "none", d.snapshot.UUID), "{schedule}", "thief", "{mirror}", mirror,
+		"{node}", t.site.nodes[len(t.site.nodes)-1].name, "{target}", thiefTarget, "{lun}", "0", "{problem}", string(api.ProblemPurgeSuspended)).Replace(route.Path)
+	var body any
+	if choices := bodies[route.ID]; len(choices) > 0 {
+		body = oneOf(t.simulation, choices...)
+	}
+	if t.chance(0.5) {
+		t.disarm(d.volume.UUID)
+	}
+	t.call(route.Method, pathParameter.ReplaceAllString(path, "none"), body)
+}
+
+func (t *theft) call(method, path string, body any) bool {
+	n := oneOf(t.simulation, those(t.site.nodes, (*simNode).running)...)
+	reply := n.asToken(t.token, method, path, body)
+	t.tracef("%s: the thief calls %s %s %s: %d %.200s", n.name, method, path, briefly(body), reply.Code, either(reply.Code == http.StatusOK, "", reply.Body.String()))
+	return reply.Code == http.StatusOK
+}
+
+// disarm removes a volume's protection and mappings.
+func (t *theft) disarm(id string) {
+	state := t.node.gateway().catalog.State()
+	for _, target := range state.Targets {
+		for _, lun := range target.LUNs {
+			if lun.Volume.String() == id {
+				t.call(http.MethodDelete, fmt.Sprintf("/v1/targets/%s/luns/%d", target.Name, lun.Number), nil)
+			}
+		}
+	}
+	t.call(http.MethodDelete, "/v1/volumes/"+id+"/protection", nil)
+}
+
+// harmfulBodies returns requests by route. The routes with an empty list take no body.
+func (t *theft) harmfulBodies(d keptDisk) map[string][]any {
+	other, now := oneOf(t.simulation, t.buckets[:]...).url, new(0.0)
+	schedule := api.ScheduleSpec{Name: either(d.snapshot.Schedule == "", "thief", d.snapshot.Schedule), Volumes: []string{d.volume.UUID}, EverySeconds: 20, Keep: 1}
+	return map[string][]any{
+		"deleteVolume":   {api.DeleteVolume{}, api.DeleteVolume{Purge: true}, api.DeleteVolume{Purge: true, Lost: true}, api.DeleteVolume{Lost: true}, api.DeleteVolume{PurgeAfterSeconds: new(1.0)}},
+		"undeleteVolume": {api.UndeleteVolume{As: t.newName("back")}},
+		"changeVolume":   {api.ChangeVolume{HistorySeconds: now}, api.ChangeVolume{HistorySeconds: new(60.0)}},
+		"renameVolume":   {api.RenameVolume{Name: t.newName("taken")}},
+		"collectVolume":  {api.CollectVolume{GraceSeconds: now, Wait: true, Defragment: "all"}},
+		"flattenVolume":  {},
+		"deleteSnapshot": {},
+		"changeSnapshot": {api.ChangeSnapshot{Retain: new(false)}},
+		"rollbackVolume": {api.RollbackVolume{Snapshot: d.snapshot.UUID}, api.RollbackVolume{At: &t.before}},
+		"revertVolume":   {api.RevertVolume{Snapshot: d.snapshot.UUID}},
+		"createSchedule": {api.CreateSchedule{ScheduleSpec: schedule, Replace: true}},
+		"changeMirror":   {api.ChangeMirror{DeleteAfterSeconds: now}},
+		"restoreVolume":  {api.RestoreVolume{From: other, Volume: d.volume.UUID, Force: true}},
+		"repointBucket":  {api.RepointBucket{From: d.volume.Bucket, To: other}},
+		"followSite":     {api.FollowSite{URL: other, SetAside: true}},
+		"changeNode":     {api.ChangeNode{State: "draining"}, api.ChangeNode{State: "gone"}},
+	}
+}
+
+// overwrite maps a volume, and writes to it as a host.
+func (t *theft) overwrite(id string) {
+	t.call(http.MethodPost, "/v1/targets", api.CreateTarget{Name: thiefTarget})
+	t.call(http.MethodDelete, "/v1/targets/"+thiefTarget+"/luns/0", nil)
+	if !t.call(http.MethodPost, "/v1/targets/"+thiefTarget+"/luns", api.MapLUN{Volume: id, LUN: new(0)}) {
+		return
+	}
+	session, err := t.world.newHost(t.newName("iqn.2026-01.test:thief")).login(t.node, thiefTarget)
+	if err == nil {
+		defer session.close()
+		var disk *simDisk
+		if disk, err = session.attach(0); err == nil {
+			err = disk.write(0, bytes.Repeat([]byte{0xbd}, 16*modelBlock), true)
+		}
+	}
+	t.tracef("the thief overwrites %s: %v", id, err)
+}
+
+// bringBack does what security.md tells an administrator to do, and compares each disk.
+func (t *theft) bringBack() {
+	t.tracef("the administrator brings everything back")
+	t.must("restoring and undeleting", func(ctx context.Context, c *api.Client) error {
+		for _, bucket := range t.homes() {
+			gone, err := c.Restorable(ctx, bucket)
+			if err != nil {
+				return err
+			}
+			for _, r := range gone { // some were lost before the theft
+				r.As, r.Force = t.newName("restored"), true
+				t.tracef("restore %s: %v", r.Volume, errorOf(c.RestoreVolume(ctx, r)))
+			}
+		}
+		deleted, err := c.ListVolumes(ctx, api.VolumeFilter{Deleted: api.DeletedOnly})
+		for i := 0; err == nil && i < len(deleted); i++ {
+			err = errorOf(c.UndeleteVolume(ctx, deleted[i].UUID, api.UndeleteVolume{As: t.newName("undeleted")}))
+		}
+		return err
+	})
+	for _, d := range t.disks {
+		t.must(fmt.Sprintf("bringing back %s@%s", d.volume.Name, d.snapshot.Name), func(ctx context.Context, c *api.Client) error { return t.compare(ctx, c, d) })
+	}
+}
+
+func (t *theft) homes() (urls []string) {
+	for _, d := range t.disks {
+		if !slices.Contains(urls, d.volume.Bucket) {
+			urls = append(urls, d.volume.Bucket)
+		}
+	}
+	return urls
+}
+
+func (t *theft) compare(ctx context.Context, c *api.Client, d keptDisk) error {
+	if d.snapshot.UUID == "" {
+		past, err := c.CloneVolume(ctx, d.volume.UUID, api.CloneVolume{Name: t.newName("past"), At: &t.before, Ack: "local", Flush: "local"})
+		if err != nil {
+			return err
+		}
+		return wantSum(ctx, c, past.UUID, d)
+	}
+	err := wantSum(ctx, c, d.volume.UUID+"@"+d.snapshot.UUID, d)
+	if api.ReasonOf(err) != api.ReasonSnapshotNotFound {
+		return err
+	}
+	volumes, _ := c.Volumes(ctx) // the caller retries
+	for _, v := range volumes {
+		if !v.Created.Before(t.before) && !strings.HasPrefix(v.Name, "past") && wantSum(ctx, c, v.UUID, d) == nil {
+			t.counts["snapshots brought back from the trash"]++
+			return nil
+		}
+	}
+	return fmt.Errorf("no copy has its content: %w", err)
+}
+
+func wantSum(ctx context.Context, c *api.Client, name string, d keptDisk) error {
+	got, err := diskSum(ctx, c, name)
+	if err == nil && got != d.content {
+		return fmt.Errorf("%s has another content", name)
+	}
+	return err
+}
