@@ -442,7 +442,8 @@ func TestSetUpAndFailoverAreNotExtrapolated(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {
 		const volumes = 12
 		t, ctx := w.t, w.t.Context()
-		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3, keys: []string{strings.Repeat("1", 64)}})}
+		rareScrubs := func(c *config.Config) { c.Scrub.Interval = 36500 * 24 * time.Hour } // they do recur, at a time that the UUID decides
+		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3, keys: []string{strings.Repeat("1", 64)}, configure: rareScrubs})}
 		step := func(what string, work func()) {
 			t.Helper()
 			before := recurring(t, s.worldSite)

@@ -33,6 +33,7 @@ type theft struct {
 	token  string
 	before time.Time
 	disks  []keptDisk
+	late   bool // a deletion without a purge leaves nothing to attack, so it comes last
 }
 
 // keptDisk is a volume or a snapshot as it was before the theft.
@@ -59,7 +60,8 @@ func (s *simulation) stealToken() bool {
 	if len(t.disks) == 0 {
 		return true
 	}
-	for range theftCalls {
+	for i := range theftCalls {
+		t.late = i > theftCalls*3/4
 		t.strike()
 		time.Sleep(oneOf[time.Duration](s, 0, 0, 100, 3000) * time.Millisecond)
 	}
@@ -185,6 +187,9 @@ func (n *simNode) asToken(token, method, path string, body any) *httptest.Respon
 func (t *theft) strike() {
 	state := t.node.gateway().catalog.State()
 	d := oneOf(t.simulation, t.disks...)
+	if d.snapshot.UUID == "" && t.chance(0.8) {
+		d = oneOf(t.simulation, t.disks...)
+	}
 	if len(state.Volumes) > 0 && t.chance(0.3) {
 		d.volume.UUID = oneOf(t.simulation, state.Volumes...).ID.String()
 	}
@@ -210,7 +215,9 @@ func (t *theft) strike() {
 	if t.chance(0.5) {
 		t.disarm(d.volume.UUID)
 	}
-	t.call(route.Method, pathParameter.ReplaceAllString(path, "none"), body)
+	if t.call(route.Method, pathParameter.ReplaceAllString(path, "none"), body) && bodies[route.ID] != nil {
+		t.counts["the thief: "+route.ID]++
+	}
 }
 
 func (t *theft) call(method, path string, body any) bool {
@@ -238,7 +245,7 @@ func (t *theft) harmfulBodies(d keptDisk) map[string][]any {
 	other, now := oneOf(t.simulation, t.buckets[:]...).url, new(0.0)
 	schedule := api.ScheduleSpec{Name: either(d.snapshot.Schedule == "", "thief", d.snapshot.Schedule), Volumes: []string{d.volume.UUID}, EverySeconds: 20, Keep: 1}
 	return map[string][]any{
-		"deleteVolume":   {api.DeleteVolume{}, api.DeleteVolume{Purge: true}, api.DeleteVolume{Purge: true, Lost: true}, api.DeleteVolume{Lost: true}, api.DeleteVolume{PurgeAfterSeconds: new(1.0)}},
+		"deleteVolume":   {api.DeleteVolume{Purge: !t.late}, api.DeleteVolume{Purge: true, Lost: true}, api.DeleteVolume{Lost: true}, api.DeleteVolume{PurgeAfterSeconds: new(1.0)}},
 		"undeleteVolume": {api.UndeleteVolume{As: t.newName("back")}},
 		"changeVolume":   {api.ChangeVolume{HistorySeconds: now}, api.ChangeVolume{HistorySeconds: new(60.0)}},
 		"renameVolume":   {api.RenameVolume{Name: t.newName("taken")}},
