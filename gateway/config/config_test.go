@@ -150,6 +150,13 @@ func TestLoadFull(t *testing.T) {
 	}
 }
 
+func TestSectionMayBeAppended(t *testing.T) {
+	c, err := Load(write(t, "scrub: {read_period: 365d}\nopen: true\nscrub: {no_reads: true}\n"), Flags{})
+	if err != nil || !c.Scrub.NoReads || c.Scrub.ReadPeriod != 365*24*time.Hour {
+		t.Errorf("%+v, %v", c.Scrub, err)
+	}
+}
+
 // Every key of the configuration occurs in the text above, so that a new one
 // cannot stay untested.
 func TestFullIsFull(t *testing.T) {
@@ -228,7 +235,7 @@ cache:
   journal: 10 bananas
   object_age: 5
   destage_parallel: 1000
-cache: {}
+cache: {journal: 1GiB}
 iser: {memory: 1MiB}
 `)
 	_, err := Load(path, Flags{Portals: []string{"nonsense"}})
@@ -253,7 +260,7 @@ iser: {memory: 1MiB}
 		path + ":18: cache.journal: invalid size \"10 bananas\"",
 		path + ":19: cache.object_age: invalid duration \"5\"",
 		path + ":20: cache.destage_parallel: 1000 is outside",
-		path + ":21: cache: is already set in line 17",
+		path + ":21: cache.journal: is already set in line 18",
 		path + ":22: iser.memory: 1MiB is outside 16MiB",
 		"--portal: portal \"nonsense\"",
 	} {

@@ -158,11 +158,12 @@ func (p *parser) mapping(key string, node *yaml.Node, into reflect.Value) {
 			p.fault(path, name.Line, "unknown key: valid keys are %s", strings.Join(names, ", "))
 			continue
 		}
-		if before, twice := p.lines[path]; twice {
+		// A section may come again, so that a script can append one whichever "isergate init" has written.
+		if before, twice := p.lines[path]; twice && field.Kind() != reflect.Struct {
 			p.fault(path, name.Line, "is already set in line %d", before)
 			continue
 		}
-		p.lines[path] = name.Line
+		p.lines[path] = cmp.Or(p.lines[path], name.Line)
 		p.value(path, value, field)
 	}
 }

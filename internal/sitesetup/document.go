@@ -26,7 +26,25 @@ func Parse(text []byte) (*Document, error) {
 	if file.Content[0].Kind != yaml.MappingNode {
 		return nil, errors.New("the configuration is not a mapping of keys to values")
 	}
-	return &Document{*file.Content[0]}, nil
+	return &Document{joinSections(*file.Content[0])}, nil
+}
+
+// joinSections appends the keys of a repeated section to its first occurrence.
+func joinSections(root yaml.Node) yaml.Node {
+	pairs := root.Content
+	root.Content = nil
+	for pair := range slices.Chunk(pairs, 2) {
+		first := index(&root, pair[0].Value)
+		switch {
+		case first > 0 && root.Content[first].Kind == yaml.MappingNode && (pair[1].Kind == yaml.MappingNode || pair[1].Tag == "!!null"):
+			root.Content[first].Content = append(root.Content[first].Content, pair[1].Content...)
+		case first > 0 && root.Content[first].Tag == "!!null":
+			root.Content[first] = pair[1]
+		default:
+			root.Content = append(root.Content, pair...)
+		}
+	}
+	return root
 }
 
 // Text returns the document as YAML.

@@ -25,6 +25,7 @@ cluster: {listen: 10.0.0.1:3262, zone: one}
 gc:
   min_age: 90d # the store's minimum
 encryption: {key_file: /srv/keys}
+gc: {grace: 1h}
 `
 
 func TestExtractKeepsAllButTheNode(t *testing.T) {
@@ -38,6 +39,7 @@ func TestExtractKeepsAllButTheNode(t *testing.T) {
 	const want = `bucket: {url: "s3://b/p", sse_kms_key_id: 0123}
 gc:
   min_age: 90d # the store's minimum
+  grace: 1h
 encryption:
   key_file: /etc/new/master.key
 `
