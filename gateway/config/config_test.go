@@ -144,7 +144,10 @@ func TestLoadFull(t *testing.T) {
 	if c.Destage.zone.String() != "Europe/Berlin" {
 		t.Errorf("%v", c.Destage.zone)
 	}
-	c.Destage.zone = nil
+	if _, text := c.Source(); string(text) != full {
+		t.Errorf("the source is %q", text)
+	}
+	c.Destage.zone, c.dir, c.text = nil, "", nil
 	if !reflect.DeepEqual(c, want) {
 		t.Fatalf("got  %+v\nwant %+v", c, want)
 	}
