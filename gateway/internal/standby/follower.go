@@ -34,9 +34,11 @@ type FollowerOptions struct {
 	Open func(ctx context.Context, url string) (objectstore.Bucket, error)
 	// OpenWritable opens a bucket without a request. The follower closes it, and changes nothing there.
 	OpenWritable func(context.Context, *catalog.Mirror) (objectstore.Bucket, error)
-	Keys         *volumelog.KeyRing
-	Event        func(severity, kind string, volume uuid.UUID, text string)
-	Logger       *slog.Logger
+	// Polled, if set, is called with the newest configuration after each poll that has read it.
+	Polled func(url string, site *Site)
+	Keys   *volumelog.KeyRing
+	Event  func(severity, kind string, volume uuid.UUID, text string)
+	Logger *slog.Logger
 }
 
 // Follower keeps one node's share of the volumes current while the site's role is catalog.Following.
@@ -246,6 +248,9 @@ func (s *session) read(ctx context.Context) (err error) {
 		s.mu.Lock()
 		s.site, s.configKey, s.configured = site, key, time.Now()
 		s.mu.Unlock()
+	}
+	if s.opt.Polled != nil {
+		s.opt.Polled(s.url, site)
 	}
 	defer s.noteWrites(maps.Clone(s.feeds))
 	return errors.Join(

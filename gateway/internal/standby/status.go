@@ -148,7 +148,7 @@ func (s *Site) Overlaps(state *catalog.State) (warnings []string) {
 		warnings = append(warnings, "this site already has the name of "+units.Names("volume", named)+": a promotion appends part of the UUID")
 	}
 	if len(targets) > 0 {
-		warnings = append(warnings, "this site already has "+units.Names("target", targets)+": a promotion keeps its LUNs and ACL entries, and adds the published ones")
+		warnings = append(warnings, "this site already has "+units.Names("target", targets)+": a promotion keeps its LUNs, and replaces its ACL entries with the published ones")
 	}
 	return warnings
 }

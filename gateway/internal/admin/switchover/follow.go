@@ -64,7 +64,12 @@ func (a *Service) FollowSite(ctx context.Context, r api.FollowSite) (none api.St
 		return none, fmt.Errorf("nothing was changed: %w", err)
 	}
 	next := catalog.Standby{Role: catalog.Following, URL: url}
-	if err := a.changeRole(was, next, func(s *catalog.State) error { return unmap(s, held, site.Export.Targets) }); err != nil {
+	if err := a.changeRole(was, next, func(s *catalog.State) error {
+		if was.Role == "" && len(held) > 0 { // it was stopped after the other site had taken over
+			a.markHandedOver(s)
+		}
+		return unmap(s, held, site.Export.Targets)
+	}); err != nil {
 		return none, err
 	}
 	if was != next {
@@ -110,7 +115,6 @@ func (a *Service) checkYield(ctx context.Context, held []standby.Volume, url str
 }
 
 // unmap removes the LUNs and schedules of volumes, and their targets unless those have other LUNs.
-// A later promotion replaces no ACL entry, so an old one would bring back revoked access.
 func unmap(s *catalog.State, volumes []standby.Volume, published []api.ExportedTarget) error {
 	gone, theirs := map[uuid.UUID]bool{}, map[string]bool{}
 	for _, v := range volumes {

@@ -1,9 +1,14 @@
 package switchover
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
@@ -11,7 +16,8 @@ import (
 )
 
 // inherit adds the parts of a site that an export lacks. It precedes the LUNs, and may be repeated.
-func (a *Service) inherit(site *standby.Site, url string) (warnings []string, _ error) {
+func (a *Service) inherit(ctx context.Context, site *standby.Site, url string) (warnings []string, _ error) {
+	var removed []string
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		for _, h := range site.LUNHistories {
 			s.InheritLUNHistory(h)
@@ -19,30 +25,88 @@ func (a *Service) inherit(site *standby.Site, url string) (warnings []string, _ 
 		if site.Private != nil && s.Standby.Home == "" { // a site that cancels its handover still has them
 			warnings = append(inheritTokens(s, site.Private.Tokens), a.inheritMirrors(s, site.CarriedMirrors(), url)...)
 		}
+		removed = removeOwnACLs(s, site)
 		return nil
 	})
 	a.opt.Mirrors.Apply()
+	if err == nil && len(removed) > 0 { // their sessions end before the LUNs appear
+		a.opt.Fleet.Propagate(ctx)
+		warnings = append(warnings, "removed this site's own ACL entries, which differ from the published ones: "+strings.Join(removed, ", "))
+	}
 	return warnings, err
 }
 
-// inheritTokens identifies tokens by their secret, because both sites may use the same names.
-func inheritTokens(s *catalog.State, published []catalog.Token) (warnings []string) {
-	has := func(all []catalog.Token, t catalog.Token) bool {
-		return slices.ContainsFunc(all, func(other catalog.Token) bool { return other.Hash == t.Hash })
+// removeOwnACLs removes the entries of published targets that the former site does not have, so that
+// a drill's host cannot reach a production disk. An entry with a secret that was not published stays.
+func removeOwnACLs(s *catalog.State, site *standby.Site) (removed []string) {
+	for _, x := range site.Export.Targets {
+		t := s.Target(x.Name)
+		if t == nil {
+			continue
+		}
+		t.ACLs = slices.DeleteFunc(t.ACLs, func(own catalog.ACL) bool {
+			i := slices.IndexFunc(x.ACLs, func(acl api.ACL) bool { return acl.Initiator == own.Initiator })
+			secret := site.Secrets[standby.SecretKey(t.Name, own.Initiator)]
+			keep := i >= 0 && own.CHAP.Equal(secret)
+			if i >= 0 && secret == nil && x.ACLs[i].CHAPUser != "" {
+				keep = own.CHAP != nil
+			}
+			if !keep {
+				removed = append(removed, own.Initiator+" at "+t.Name)
+			}
+			return !keep
+		})
+	}
+	return removed
+}
+
+// hasToken identifies tokens by their secret, because both sites may use the same names.
+func hasToken(all []catalog.Token, t catalog.Token) bool {
+	return slices.ContainsFunc(all, func(other catalog.Token) bool { return other.Hash == t.Hash })
+}
+
+// revokedTokens names the tokens that this site has handed over, and that the other site no longer has.
+func revokedTokens(s *catalog.State, published []catalog.Token) (names []string) {
+	for _, t := range s.Tokens {
+		if t.HandedOver && !hasToken(published, t) {
+			names = append(names, t.Name)
+		}
+	}
+	return names
+}
+
+func dropRevokedTokens(s *catalog.State, published []catalog.Token) []string {
+	names := revokedTokens(s, published)
+	s.Tokens = slices.DeleteFunc(s.Tokens, func(t catalog.Token) bool { return slices.Contains(names, t.Name) })
+	return names
+}
+
+// followRevocations revokes at a standby what the active site has revoked. The next poll retries a failure.
+func (a *Service) followRevocations(url string, site *standby.Site) {
+	if site.Private == nil || len(revokedTokens(new(a.opt.Catalog.State()), site.Private.Tokens)) == 0 {
+		return
 	}
 	var revoked []string
-	s.Tokens = slices.DeleteFunc(s.Tokens, func(t catalog.Token) bool {
-		gone := t.HandedOver && !has(published, t)
-		if gone {
-			revoked = append(revoked, t.Name)
+	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		if revoked = nil; s.Standby.Role == catalog.Following && s.Standby.URL == url {
+			revoked = dropRevokedTokens(s, site.Private.Tokens)
 		}
-		return gone
-	})
+		return nil
+	}); err != nil {
+		a.opt.Logger.Warn("cannot revoke the tokens that the active site has revoked; retrying", "err", err)
+	} else if len(revoked) > 0 {
+		a.opt.Events.Emit("info", "tokens_revoked", uuid.Nil, "revoked "+units.Names("token", revoked)+", which the active site no longer has")
+	}
+}
+
+// inheritTokens adds the published tokens, and removes those that the former site has revoked.
+func inheritTokens(s *catalog.State, published []catalog.Token) (warnings []string) {
+	revoked := dropRevokedTokens(s, published)
 	if len(revoked) > 0 {
 		warnings = append(warnings, "revoked "+units.Names("token", revoked)+", which the former site no longer had")
 	}
 	for _, t := range published {
-		if has(s.Tokens, t) {
+		if hasToken(s.Tokens, t) {
 			continue
 		}
 		if len(s.Tokens) >= catalog.MaxTokens {
@@ -58,13 +122,24 @@ func inheritTokens(s *catalog.State, published []catalog.Token) (warnings []stri
 	return warnings
 }
 
-// markTokens notes which tokens have gone to the other site, so that a revocation there holds after the way back.
+// markTokens notes which tokens have gone to the other site, so that a revocation there holds here.
+// They are this site's own again only when it publishes.
 func (a *Service) markTokens(s *catalog.State, next catalog.Role) {
 	active := s.Standby.Role == catalog.Publishing || s.Standby.Role == catalog.HandingOver
-	leaves := active && next == catalog.Following && a.opt.Keys.Current() != "" && rules.Require(s, rules.PublishedTokens) == nil
-	if leaves || next == catalog.Publishing || next == "" {
+	if active && next == catalog.Following {
+		a.markHandedOver(s)
+	} else if next == catalog.Publishing {
 		for i := range s.Tokens {
-			s.Tokens[i].HandedOver = leaves
+			s.Tokens[i].HandedOver = false
+		}
+	}
+}
+
+// markHandedOver marks all tokens, unless the site was unable to publish them.
+func (a *Service) markHandedOver(s *catalog.State) {
+	if a.opt.Keys.Current() != "" && rules.Require(s, rules.PublishedTokens) == nil {
+		for i := range s.Tokens {
+			s.Tokens[i].HandedOver = true
 		}
 	}
 }

@@ -89,7 +89,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		return out, err
 	}
 	var imported api.Imported
-	inherited, err := a.inherit(site, url)
+	inherited, err := a.inherit(ctx, site, url)
 	if out.Warnings = append(out.Warnings, inherited...); err == nil {
 		imported, err = a.opt.SiteConfig.Import(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
 	}

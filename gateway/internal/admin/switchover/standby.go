@@ -74,7 +74,7 @@ func (a *Service) Init(o Options) {
 	a.recorder = a.publisher.NewRecorder(standby.RecorderOptions{Identity: o.Identity, Setup: o.Setup, DeletionDelay: o.Config.DeletionDelay, Event: o.Events.Emit})
 	a.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
-		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger,
+		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger, Polled: a.followRevocations,
 		OpenWritable: func(ctx context.Context, m *catalog.Mirror) (objectstore.Bucket, error) {
 			return a.opt.Buckets.OpenMirror(ctx, m, false)
 		},
