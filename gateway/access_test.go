@@ -231,7 +231,8 @@ func TestVolumeDataIsAudited(t *testing.T) {
 		method, path, _ := strings.Cut(request, " ")
 		before, _ := n.Audit(t.Context())
 		w := callRemote(n, token, method, path, nil)
-		if after, err := n.Audit(t.Context()); w.Code != status || len(after) != len(before)+1 || after[len(before)].Path != path {
+		added := 1 + strings.Count(path, "/image") // a transfer also records its start
+		if after, err := n.Audit(t.Context()); w.Code != status || len(after) != len(before)+added || after[len(before)].Path != path {
 			t.Errorf("%s: status %d, new entries %+v, %v", request, w.Code, after[len(before):], err)
 		}
 	}

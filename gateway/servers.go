@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/audit"
 	"github.com/isergate/isergate/gateway/internal/dashboard"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/textfile"
@@ -122,6 +123,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
 		server.BaseContext = func(net.Listener) context.Context { return meter.WithOnce(ctx) } // commands do not recur
+		server.ConnContext = audit.WithLocalUser
 		s.list = append(s.list, server)
 		s.running.Go(func() {
 			if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
@@ -129,6 +131,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 			}
 		})
 	}
+	s.running.Go(func() { admin.StoreTokenUses(ctx, n.service) })
 
 	if n.cfg.Dashboard.Listen != "" {
 		listeners, err := s.listenDashboard(n.cfg.Dashboard)

@@ -128,7 +128,8 @@ Such a token works once, within 10 minutes, and only a node's own socket issues 
 		begin, token, join, list,
 		c.clusterMaintain(), c.clusterResume(), drain,
 		change("undrain NODE", "Allow a drained node to hold volumes again", "up", "Node %s accepts volumes again."),
-		change("remove NODE", "Remove a node permanently", "gone", "Node %s is removed."),
+		change("remove NODE", "Remove a node permanently", "gone", "Node %s is removed.\n"+
+			`"isergate audit" no longer shows its entries: copy audit.log* from its data directory. Then wipe its disks, which hold data and keys.`),
 		transfer, c.clusterRotateAuthority(), c.clusterRecover(), c.clusterLeave())
 	g.Long = `Manage a cluster that replicates volumes across nodes.
 

@@ -45,7 +45,8 @@ type AuthenticatorFunc func(*http.Request) (Principal, bool)
 // Authenticate implements Authenticator.
 func (f AuthenticatorFunc) Authenticate(r *http.Request) (Principal, bool) { return f(r) }
 
-// Auditor records the requests that ask for a change or for a volume's data, with their outcome.
+// Auditor records the requests that ask for a change or for a volume's data, with their outcome,
+// and all that are refused for lack of permission. Anyone can cause the latter.
 type Auditor interface {
 	Record(AuditEntry)
 }
@@ -84,6 +85,13 @@ type AccessToken struct {
 	Secret  string     `json:"secret,omitempty"` // only from CreateAccessToken
 	Scope   Scope      `json:"scope,omitzero"`
 	Expires *time.Time `json:"expires,omitempty"`
+	// CreatedBy names the caller that created the token. OutlivesCreator means that the caller's own
+	// token expires sooner. Both are stored only from format level 6.
+	CreatedBy       string `json:"created_by,omitempty"`
+	OutlivesCreator bool   `json:"outlives_creator,omitempty"`
+	// LastUsed may lack the last hour's uses at other nodes. Below format level 6 it has only the
+	// uses at this node since it started.
+	LastUsed *time.Time `json:"last_used,omitempty"`
 }
 
 // AuditEntry records who asked for a change.
@@ -96,9 +104,15 @@ type AuditEntry struct {
 	Action    string    `json:"action"`           // the OpenAPI operation ID
 	Path      string    `json:"path"`
 	Request   string    `json:"request,omitempty"` // the body as JSON, without secrets
-	Outcome   string    `json:"outcome"`           // "ok", or the reason of the error
+	Outcome   string    `json:"outcome"`           // "ok", "started", "access_ended", or the reason of the error
 	// AlreadyAbsent marks an idempotent deletion that found nothing to delete.
 	AlreadyAbsent bool `json:"already_absent,omitempty"`
+	// User is the local user behind a request on the socket, such as "alice as root".
+	User string `json:"user,omitempty"`
+	// Changes lists what an import has changed, separated by "; ". Further entries continue a long list.
+	Changes string `json:"changes,omitempty"`
+	// Omitted counts the caller's refused requests before this one that have no entry.
+	Omitted int `json:"omitted,omitempty"`
 }
 
 // WhoAmI returns the caller's name and role.

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"net/http"
 	"strconv"
 	"strings"
@@ -16,6 +17,10 @@ type Scope struct {
 	QuotaBytes int64 `json:"quota_bytes,omitempty"`
 	// AllowPinning lets the token set a volume's cache mode. Pins take space that all volumes share.
 	AllowPinning bool `json:"allow_pinning,omitempty"`
+	// MaxVolumes bounds their number, and MaxHosts that of the hosts to which they are attached, in
+	// the token's own requests. 0 is unlimited. They need format level 6.
+	MaxVolumes int `json:"max_volumes,omitempty"`
+	MaxHosts   int `json:"max_hosts,omitempty"`
 }
 
 // Includes reports whether a volume's name, or another scope's prefix, is in the scope.
@@ -44,21 +49,31 @@ func ScopeOf(ctx context.Context) Scope {
 }
 
 // scopeHeader carries the scope of a request from the node that has checked it to the volume's owner.
-const scopeHeader = "Isergate-Scope"
+// Releases up to 0.4.0 know only scopeHeader, which has the quota and the prefix.
+const (
+	scopeHeader      = "Isergate-Scope"
+	wholeScopeHeader = "Isergate-Whole-Scope"
+)
 
 func forwardScope(ctx context.Context, h http.Header) {
 	if s := ScopeOf(ctx); s != (Scope{}) {
 		h.Set(scopeHeader, strconv.FormatInt(s.QuotaBytes, 10)+" "+s.Prefix)
+		whole, _ := json.Marshal(s) // plain values always encode
+		h.Set(wholeScopeHeader, string(whole))
 	}
 }
 
 func withForwardedScope(ctx context.Context, h http.Header) context.Context {
+	var whole Scope
+	if json.Unmarshal([]byte(h.Get(wholeScopeHeader)), &whole) == nil {
+		return context.WithValue(ctx, scopeKey{}, whole)
+	}
 	quota, prefix, _ := strings.Cut(h.Get(scopeHeader), " ")
 	bytes, err := strconv.ParseInt(quota, 10, 64)
 	if err != nil {
 		return ctx
 	}
-	return context.WithValue(ctx, scopeKey{}, Scope{Prefix: prefix, QuotaBytes: bytes})
+	return context.WithValue(ctx, scopeKey{}, Scope{Prefix: prefix, QuotaBytes: bytes, AllowPinning: true}) // the sender has checked that
 }
 
 // ScopeRouter is implemented by a Router that can confine requests. Without one, a Handler refuses

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -47,15 +46,13 @@ type Options struct {
 // Handler serves the API and the metrics.
 func Handler(o Options) http.Handler {
 	mux := http.NewServeMux()
-	handle := func(pattern string, role Role, serve func(http.ResponseWriter, *http.Request, Principal) error) {
-		mux.HandleFunc(pattern, o.guard(role, false, serve))
+	handle := func(pattern, id string, serve func(http.ResponseWriter, *http.Request, Principal) error) {
+		e := &endpoint{Route: Route{Method: http.MethodGet, Path: strings.TrimPrefix(pattern, "GET "), ID: id, Role: RoleViewer}}
+		mux.HandleFunc(pattern, o.guard(e, serve))
 	}
 	for _, e := range table() {
 		if o.Service != nil && reflect.TypeOf(o.Service).Implements(e.service) {
-			serve := o.guard(e.Role, e.is(scoped), func(w http.ResponseWriter, r *http.Request, p Principal) error {
-				if err := o.requireUndelayed(&e); err != nil {
-					return err
-				}
+			serve := o.guard(&e, func(w http.ResponseWriter, r *http.Request, p Principal) error {
 				return o.serve(&e, w, r, p)
 			})
 			mux.HandleFunc(e.pattern(), func(w http.ResponseWriter, r *http.Request) {
@@ -65,28 +62,24 @@ func Handler(o Options) http.Handler {
 		}
 	}
 	if o.Metrics != nil {
-		handle("GET /metrics", RoleViewer, func(w http.ResponseWriter, r *http.Request, _ Principal) error {
+		handle("GET /metrics", "getMetrics", func(w http.ResponseWriter, r *http.Request, _ Principal) error {
 			o.Metrics.ServeHTTP(w, r)
 			return nil
 		})
 	}
-	handle("/", RoleViewer, func(_ http.ResponseWriter, r *http.Request, _ Principal) error {
+	handle("/", "unknownRoute", func(_ http.ResponseWriter, r *http.Request, _ Principal) error {
 		return Errorf(CodeNotFound, "no such route: %s %s", r.Method, r.URL.Path).Because(ReasonRouteNotFound)
 	})
 	return mux
 }
 
-// guard checks the caller's role, and writes the reply of a failure.
-func (o *Options) guard(role Role, openToScopes bool, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
+// guard checks the caller's permission, and writes the reply of a failure.
+func (o *Options) guard(e *endpoint, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		p, err := o.authorize(r, role)
-		if err == nil {
-			err = o.requireOpen(p, openToScopes)
-		}
-		if err == nil {
-			err = serve(w, r, p)
-		}
-		if err != nil && !errors.As(err, new(interrupted)) {
+		p, err := o.authorize(r, e.Role)
+		if err = cmp.Or(err, o.requireOpen(p, e.is(scoped)), o.requireUndelayed(e)); err != nil {
+			o.refuse(e, w, r, p, err)
+		} else if err = serve(w, r, p); err != nil && !errors.As(err, new(interrupted)) {
 			o.fail(w, r, p, err)
 		}
 	}
@@ -130,27 +123,39 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 		}
 	}
 	c, err := e.parse(w, r)
-	if err != nil {
-		return err
-	}
 	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
-	c.ctx = context.WithValue(c.ctx, callerKey{}, o.callerOf(r))
-	if e.serve != nil {
-		err := e.serve(o.Service, c, w)
-		if e.audited() && (o.Audit != nil || !e.is(betweenNodes)) { // a peer's chunks would flood the log
-			o.record(e, c, false, err)
-		}
-		return err
+	c.ctx = context.WithValue(context.WithValue(c.ctx, principalKey{}, p), callerKey{}, o.callerOf(r))
+	accessEnded := func() bool { return false }
+	if err == nil && e.transfers() {
+		start := o.entry(e, c, nil)
+		start.Outcome = outcomeStarted
+		o.record(start)
+		accessEnded = e.watchAccess(&c, w)
+		defer accessEnded()
 	}
-	result, err := o.dispatchInScope(e, c)
+	var result any
+	if err == nil && e.serve != nil {
+		err = e.serve(o.Service, c, w)
+	} else if err == nil {
+		result, err = o.dispatchInScope(e, c)
+	}
 	alreadyAbsent := e.Method == http.MethodDelete && IsIdempotent(c.ctx) && absent(err)
 	if alreadyAbsent {
 		result, err = none{}, nil
 	}
-	if e.audited() {
-		o.record(e, c, alreadyAbsent, err)
+	stopped := accessEnded() && err != nil
+	peerChunk := o.Audit == nil && e.serve != nil && e.is(betweenNodes) // those would flood the log
+	if e.audited() && !peerChunk {
+		entry := o.entry(e, c, err)
+		if entry.AlreadyAbsent = alreadyAbsent; stopped {
+			entry.Outcome = outcomeAccessEnded
+		}
+		o.recordResult(entry, c, result)
 	}
-	if err == nil {
+	if stopped && !errors.As(err, new(interrupted)) {
+		return Errorf(CodeDenied, "%w", errAccessEnded)
+	}
+	if err == nil && e.serve == nil {
 		write(w, http.StatusOK, result)
 	}
 	return err
@@ -249,61 +254,6 @@ func decode(text []byte, into any) error {
 	return nil
 }
 
-// auditPath returns the path and the known query parameters in their shortest form, so that
-// needless escapes cannot push a name out of the entry. An unknown parameter may hold a secret.
-func (e *endpoint) auditPath(c request) string {
-	path, query, given := e.Path, url.Values{}, c.http.URL.Query()
-	for i, name := range e.pathParams {
-		path = strings.Replace(path, "{"+name+"}", url.PathEscape(c.args[i]), 1)
-	}
-	for _, name := range append(slices.Clone(e.queryParams), "idempotent") {
-		if given.Has(name) {
-			query.Set(name, given.Get(name))
-		}
-	}
-	if len(query) > 0 {
-		path += "?" + query.Encode()
-	}
-	return path
-}
-
-// record logs a request of an audited route.
-func (o *Options) record(e *endpoint, c request, alreadyAbsent bool, err error) {
-	r := c.http
-	entry := AuditEntry{
-		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: e.auditPath(c), Outcome: "ok",
-		Remote:        strings.TrimPrefix(r.RemoteAddr, "@"), // "@" is the address of a unix socket's client
-		AlreadyAbsent: alreadyAbsent,
-	}
-	if err != nil {
-		entry.Outcome = string(publicError(err).Reason)
-	} else {
-		o.Logger.Info("admin request", "method", r.Method, "path", r.URL.Path, "principal", c.principal.Name)
-	}
-	if e.hasBody() && CodeOf(err) != CodeInvalid { // an invalid body may hold a secret in any field
-		entry.Request = withoutSecrets(c.in, err != nil)
-	}
-	if o.Audit != nil {
-		o.Audit.Record(entry)
-	}
-}
-
-var secretField = regexp.MustCompile(`secret|pass|token|key|export|credentials`)
-
-// withoutSecrets returns a request body as JSON, without its secret and its unset fields. A request
-// may fail before its bucket URLs are checked for credentials, so a failed one loses those too.
-func withoutSecrets(in any, failed bool) string {
-	var fields map[string]json.RawMessage
-	text, _ := json.Marshal(in) // it was decoded from a JSON object
-	_ = json.Unmarshal(text, &fields)
-	maps.DeleteFunc(fields, func(name string, value json.RawMessage) bool {
-		unchecked := failed && (name == "from" || name == "to" || name == "url" || name == "source")
-		return unchecked || secretField.MatchString(name) || string(value) == "null" || string(value) == `""`
-	})
-	text, _ = json.Marshal(fields)
-	return string(text)
-}
-
 // errorReply is the body of every reply but 200.
 type errorReply struct {
 	Error *Error `json:"error"`
@@ -333,7 +283,11 @@ func (o *Options) fail(w http.ResponseWriter, r *http.Request, p Principal, err 
 	if e.Code == CodeInternal {
 		level = slog.LevelError
 	}
-	o.Logger.Log(r.Context(), level, "admin request failed", "method", r.Method, "path", r.URL.Path, "principal", p.Name, "code", string(e.Code), "err", err)
+	o.Logger.Log(r.Context(), level, "admin request failed", "method", r.Method, "path", r.URL.Path, "principal", p.Name, "remote", r.RemoteAddr, "code", string(e.Code), "err", err)
+	writeError(w, e)
+}
+
+func writeError(w http.ResponseWriter, e *Error) {
 	write(w, cmp.Or(httpStatus[e.Code], http.StatusInternalServerError), errorReply{e})
 }
 

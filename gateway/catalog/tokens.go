@@ -19,6 +19,18 @@ type Token struct {
 	HandedOver bool `json:"handed_over,omitempty"`
 	// AllowPinning needs format level 5.
 	AllowPinning bool `json:"allow_pinning,omitempty"`
+	// These need format level 6.
+	MaxVolumes      int       `json:"max_volumes,omitempty"`
+	MaxHosts        int       `json:"max_hosts,omitempty"`
+	CreatedBy       string    `json:"created_by,omitempty"`
+	OutlivesCreator bool      `json:"outlives_creator,omitempty"`
+	LastUsed        time.Time `json:"last_used,omitzero"`
+}
+
+// BelowLevel6 returns the token without the fields that need format level 6.
+func (t Token) BelowLevel6() Token {
+	t.MaxVolumes, t.MaxHosts, t.CreatedBy, t.OutlivesCreator, t.LastUsed = 0, 0, "", false, time.Time{}
+	return t
 }
 
 // Token returns the token of that name, or nil. The pointer is into s.

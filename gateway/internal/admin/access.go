@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
@@ -33,6 +35,7 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 	}
 	for _, t := range a.opt.Catalog.State().Tokens {
 		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && (t.Expires.IsZero() || time.Now().Before(t.Expires)) {
+			a.uses.note(t)
 			return api.Principal{Name: t.Name, Role: api.Role(t.Role), Scope: describeToken(t).Scope}, true
 		}
 	}
@@ -58,6 +61,7 @@ func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
 	}
 	out := []api.AccessToken{}
 	for _, t := range a.opt.Catalog.State().Tokens {
+		t.LastUsed = a.uses.latest(t)
 		out = append(out, describeToken(t))
 	}
 	slices.SortFunc(out, func(x, y api.AccessToken) int { return strings.Compare(x.Name, y.Name) })
@@ -65,7 +69,7 @@ func (a *Service) AccessTokens(context.Context) ([]api.AccessToken, error) {
 }
 
 // CreateAccessToken implements api.AccessService.
-func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) (none api.AccessToken, _ error) {
+func (a *Service) CreateAccessToken(ctx context.Context, r api.CreateAccessToken) (none api.AccessToken, _ error) {
 	if !tokenName.MatchString(r.Name) {
 		return none, rules.Invalid(`invalid token name %q: use 1 to 64 letters, digits and "._@-", starting with a letter or digit`, r.Name)
 	}
@@ -77,8 +81,15 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 	if err := restrict(&t, r); err != nil {
 		return none, err
 	}
+	t.CreatedBy = api.PrincipalOf(ctx).Name
+	if creator := new(a.opt.Catalog.State()).Token(t.CreatedBy); creator != nil && !creator.Expires.IsZero() {
+		t.OutlivesCreator = t.Expires.IsZero() || t.Expires.After(creator.Expires)
+	}
 	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 		if err := rules.Require(s, rules.PinningTokens); err != nil && t.AllowPinning {
+			return err
+		}
+		if err := rules.Require(s, rules.ScopeLimits); err != nil && t.MaxVolumes+t.MaxHosts > 0 {
 			return err
 		}
 		switch err := rules.Require(s, rules.RestrictedTokens); {
@@ -89,10 +100,17 @@ func (a *Service) CreateAccessToken(_ context.Context, r api.CreateAccessToken) 
 		case len(s.Tokens) >= catalog.MaxTokens:
 			return rules.Conflict("the limit of %d tokens is reached: revoke one", catalog.MaxTokens).Because(api.ReasonLimitReached)
 		}
-		s.Tokens = append(s.Tokens, t)
+		stored := t
+		if rules.Require(s, rules.TokenRecords) != nil {
+			stored = t.BelowLevel6()
+		}
+		s.Tokens = append(s.Tokens, stored)
 		return nil
 	}); err != nil {
 		return none, err
+	}
+	if t.OutlivesCreator {
+		a.opt.Events.Emit("warning", "token_outlives_creator", uuid.Nil, fmt.Sprintf("token %s has created the %s token %s, which stays valid after %[1]s expires", t.CreatedBy, t.Role, t.Name))
 	}
 	out := describeToken(t)
 	out.Secret = secret

@@ -34,6 +34,10 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 		return rules.Invalid("invalid prefix %.80q: use the first 1 to %d characters of a volume name", s.Prefix, maxPrefix)
 	case s.QuotaBytes < 0:
 		return rules.Invalid("invalid quota of %d bytes: use a positive size, or 0 for none", s.QuotaBytes)
+	case s.MaxVolumes < 0 || s.MaxVolumes > catalog.MaxVolumes:
+		return rules.Invalid("invalid limit of %d volumes: use 1 to %d", s.MaxVolumes, catalog.MaxVolumes)
+	case s.MaxHosts < 0 || s.MaxHosts > catalog.TargetLimit:
+		return rules.Invalid("invalid limit of %d hosts: use 1 to %d", s.MaxHosts, catalog.TargetLimit)
 	case r.Role == api.RoleAdmin:
 		return rules.Invalid("an admin cannot have a scope: use the role operator or viewer")
 	}
@@ -41,12 +45,18 @@ func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 		t.Expires = t.Created.Add(settings.Duration(*r.ValidSeconds))
 	}
 	t.Prefix, t.QuotaBytes, t.Hash = r.Scope.Prefix, r.Scope.QuotaBytes, restrictedHash+t.Hash
-	t.AllowPinning = r.Scope.AllowPinning
+	t.AllowPinning, t.MaxVolumes, t.MaxHosts = r.Scope.AllowPinning, r.Scope.MaxVolumes, r.Scope.MaxHosts
 	return nil
 }
 
 func describeToken(t catalog.Token) api.AccessToken {
-	out := api.AccessToken{Name: t.Name, Role: api.Role(t.Role), Created: t.Created, Scope: api.Scope{Prefix: t.Prefix, QuotaBytes: t.QuotaBytes, AllowPinning: t.AllowPinning}}
+	out := api.AccessToken{
+		Name: t.Name, Role: api.Role(t.Role), Created: t.Created, CreatedBy: t.CreatedBy, OutlivesCreator: t.OutlivesCreator,
+		Scope: api.Scope{Prefix: t.Prefix, QuotaBytes: t.QuotaBytes, AllowPinning: t.AllowPinning, MaxVolumes: t.MaxVolumes, MaxHosts: t.MaxHosts},
+	}
+	if !t.LastUsed.IsZero() {
+		out.LastUsed = &t.LastUsed
+	}
 	if !t.Expires.IsZero() {
 		out.Expires = &t.Expires
 	}

@@ -65,6 +65,8 @@ type Options struct {
 // Service answers for this node alone; see Router. gateway.Node embeds it, so its exported methods
 // are public API.
 type Service struct {
+	uses tokenUses
+
 	volumeVerbs
 	hostVerbs
 	snapshotVerbs

@@ -2,11 +2,13 @@
 // directory, rotated to audit.log.1, audit.log.2 and so on.
 //
 // No caller can erase an entry by adding others. Files are deleted only by age. The disk is
-// protected instead by a limit on the size of an entry, and by a budget for each token.
+// protected instead by a limit on the size of an entry, by a budget for each token, and by a
+// limit on the entries of refused requests.
 package audit
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,7 +17,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,6 +37,7 @@ type Log struct {
 	path, node string
 	log        *slog.Logger
 	budgets    budgets
+	refusals   refusals
 
 	mu   sync.Mutex // guards the files and view
 	view *view      // nil until Latest has read the files
@@ -48,13 +53,22 @@ func New(dir, node string, log *slog.Logger) *Log {
 // Admit implements api.AuditLimiter.
 func (l *Log) Admit(p api.Principal) error { return l.budgets.check(p.Name) }
 
-// Record implements api.Auditor, and sets Time and Node. If the disk fails or hangs, the entry goes
-// to the process log: the node has to stay manageable.
+// Record implements api.Auditor, and sets Time and Node. The entry also goes to the process log.
+// A disk that fails or hangs does not stop the request: the node has to stay manageable.
 func (l *Log) Record(e api.AuditEntry) {
+	if isRefusal(e) {
+		var ok bool
+		if e.Omitted, ok = l.refusals.admit(e); !ok {
+			return
+		}
+	}
 	e = shorten(e)
 	e.Time, e.Node = time.Now().UTC(), l.node
 	line, _ := json.Marshal(e) // strings and a current time always encode
-	l.budgets.charge(e.Principal, len(line)+1)
+	if !isRefusal(e) {
+		l.budgets.charge(e.Principal, len(line)+1)
+	}
+	l.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", attributes(e)...)
 	done := make(chan error, 1)
 	go func() { done <- l.append(e, string(line)+"\n") }()
 	err := os.ErrDeadlineExceeded
@@ -65,6 +79,16 @@ func (l *Log) Record(e api.AuditEntry) {
 	if err != nil {
 		l.log.Error("cannot write the audit log", "entry", string(line), "err", err)
 	}
+}
+
+// attributes returns the fields of an entry that are set, by their names in JSON.
+func attributes(e api.AuditEntry) (all []slog.Attr) {
+	for field, value := range reflect.ValueOf(e).Fields() {
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != slog.TimeKey && !value.IsZero() {
+			all = append(all, slog.Any(name, value.Interface()))
+		}
+	}
+	return all
 }
 
 func (l *Log) append(e api.AuditEntry, line string) error {

@@ -11,13 +11,14 @@ import (
 const (
 	maxPath    = 560 // holds a target's and an initiator's name
 	maxRequest = 1024
+	maxChanges = 1400 // of an import, whose path and request are short
 	ellipsis   = "..."
 )
 
 // shorten bounds an entry. It cuts the values of a request one by one, so that padding in one field
 // does not hide another, and the request remains JSON.
 func shorten(e api.AuditEntry) api.AuditEntry {
-	e.Path = cut(e.Path, maxPath)
+	e.Path, e.Changes = cut(e.Path, maxPath), cut(e.Changes, maxChanges)
 	var fields map[string]json.RawMessage
 	if !fits(e.Request, maxRequest) && json.Unmarshal([]byte(e.Request), &fields) == nil {
 		for limit := 256; limit >= 16 && !fits(e.Request, maxRequest); limit /= 2 {

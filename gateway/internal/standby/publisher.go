@@ -325,6 +325,9 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 	}
 	if c.Whole && p.keys.Current() != "" {
 		c.Private = &Private{Tokens: append([]catalog.Token(nil), state.Tokens...)}
+		for i := range c.Private.Tokens { // or each use would publish the configuration again
+			c.Private.Tokens[i].LastUsed = time.Time{}
+		}
 		for _, m := range state.Mirrors {
 			if !m.Switched && m.Source == d.Home && m.URL != d.URL {
 				c.Private.Mirrors = append(c.Private.Mirrors, m)

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // errUnchanged ends a change of the catalogue that has nothing to commit.
@@ -46,6 +47,9 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		sessions = a.sessionCounts(ctx)
 	}
 	change := func(s *catalog.State) (err error) {
+		if err := checkHostCount(s, api.ScopeOf(ctx), host); err != nil {
+			return err
+		}
 		var t *catalog.Target
 		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, sessions); err != nil {
 			return err
@@ -154,6 +158,24 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN, sessio
 	}
 	_, err := rules.MapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
 	return room, true, err
+}
+
+// checkHostCount refuses to give disks to one more host than a scope's limit allows.
+func checkHostCount(s *catalog.State, scope api.Scope, host string) error {
+	if scope.MaxHosts == 0 {
+		return nil
+	}
+	hosts := map[string]bool{}
+	for i := range s.Targets {
+		if t := &s.Targets[i]; scope.Includes(t.Scope) && len(t.LUNs) > 0 {
+			hosts[t.Host] = true
+		}
+	}
+	if hosts[host] || len(hosts) < scope.MaxHosts {
+		return nil
+	}
+	return rules.Conflict("the token's limit of %s is reached: detach the volumes of one, or use a token with a larger --max-hosts",
+		units.Count(scope.MaxHosts, "host")).Because(api.ReasonQuotaExceeded)
 }
 
 // reclaimHostTarget makes room for a target by deleting that of a host without disks. Such targets

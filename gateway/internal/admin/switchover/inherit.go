@@ -117,6 +117,12 @@ func inheritTokens(s *catalog.State, published []catalog.Token) (warnings []stri
 			warnings = append(warnings, fmt.Sprintf("token %s is named %s here, because its name is taken", t.Name, name))
 			t.Name = name
 		}
+		if err := rules.Require(s, rules.ScopeLimits); err != nil {
+			if t.MaxVolumes+t.MaxHosts > 0 {
+				warnings = append(warnings, fmt.Sprintf("token %s has no limit on volumes and hosts here: %v", t.Name, err))
+			}
+			t = t.BelowLevel6()
+		}
 		s.Tokens = append(s.Tokens, t)
 	}
 	return warnings
