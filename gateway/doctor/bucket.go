@@ -45,7 +45,7 @@ func checkBucket(ctx context.Context, c store) (f Finding, skew time.Duration) {
 			remedy += ` Replace the stored keys with "isergate mirror set NAME --credentials-file FILE".`
 		} else if class == objectstore.ClassDenied {
 			remedy += " This check used the credentials given to this command: make sure that they are the gateway's credentials."
-		} else if class != objectstore.ClassTransient {
+		} else if class != objectstore.ClassTransient && (location.Scheme != "s3" || !errors.Is(err, objectstore.ErrNoBucket)) {
 			detail += ": " + err.Error() // it names the step of the probe that the store fails
 		}
 		return Finding{"bucket", Failed, detail, remedy}, 0
