@@ -362,6 +362,7 @@ func (c *cli) volumeDelete() *cobra.Command {
 		Long: `Delete a volume from the gateway. It must not be mapped or protected. Without --purge all acknowledged
 writes are uploaded first, and the bucket keeps the volume for "isergate volume restore". Deleting a fenced
 volume discards its dirty data (see "isergate volume show"), because the bucket belongs to a newer owner.
+With a scoped token, a deletion without a flag means --purge-after 3650d.
 
 If one of several volumes cannot be deleted, the others still are, and the exit code is 1.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, names []string) error {
