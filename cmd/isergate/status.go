@@ -71,8 +71,8 @@ func (c *cli) awaitStatus(ctx context.Context, node *api.Client, wait time.Durat
 
 // joinPending reports whether a member still lacks its share of the votes or replicas.
 func joinPending(ctx context.Context, node *api.Client) bool {
-	s, _ := node.Cluster(ctx) // the check has passed, with or without this
-	return s.JoinPending != ""
+	s, err := node.Cluster(ctx)
+	return s.JoinPending != "" || api.Unreachable(err) // a node restarts when it has joined
 }
 
 // problemsError has one line for each problem other than a notice.

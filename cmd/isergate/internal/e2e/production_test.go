@@ -148,7 +148,8 @@ func (s *guideSite) follow(onHost func(block string)) {
 			out += s.runSection(section, onHost)
 		}
 	}
-	mentions(t, out, "3 of 3 copies", "rules found", "The drill has passed", "https://"+s.ports["gw1"]["dashboard"])
+	// A new volume's third copy may follow "volume show". The list of nodes is checked for it below.
+	mentions(t, out, "Online, ", "rules found", "The drill has passed", "https://"+s.ports["gw1"]["dashboard"])
 	if s.posts.Load() == 0 {
 		t.Error("the webhook received nothing")
 	}
