@@ -25,6 +25,8 @@ type Retention struct {
 	// Locked means that object lock is enabled. LockDays is its default retention, if any.
 	Locked   bool
 	LockDays int
+	// LockMode is the mode of the default retention: COMPLIANCE or GOVERNANCE.
+	LockMode string
 	// MinAge is the minimum storage duration that is billed.
 	MinAge time.Duration
 	// ExpiresCurrent means that a lifecycle rule deletes objects that volumes still need.
@@ -109,6 +111,7 @@ func DetectRetention(ctx context.Context, b Bucket) (r Retention, failed error) 
 func (r *Retention) addLock(c *types.ObjectLockConfiguration) {
 	r.Locked = c != nil && c.ObjectLockEnabled == types.ObjectLockEnabledEnabled
 	if r.Locked && c.Rule != nil && c.Rule.DefaultRetention != nil {
+		r.LockMode = string(c.Rule.DefaultRetention.Mode)
 		r.LockDays = int(aws.ToInt32(c.Rule.DefaultRetention.Days) + 365*aws.ToInt32(c.Rule.DefaultRetention.Years))
 	}
 }

@@ -256,6 +256,11 @@ func outcomeUnknown(err error) bool {
 
 // Get is Bucket's.
 func (b *s3Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
+	return b.get(ctx, key, nil, limit)
+}
+
+// get reads a version of an object, or the current one if version is nil.
+func (b *s3Bucket) get(ctx context.Context, key string, version *string, limit int64) ([]byte, error) {
 	if err := checkGet(key, limit); err != nil {
 		return nil, err
 	}
@@ -264,7 +269,7 @@ func (b *s3Bucket) Get(ctx context.Context, key string, limit int64) ([]byte, er
 		return nil, err
 	}
 	defer end()
-	out, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.loc.Bucket, Key: aws.String(b.root + key)})
+	out, err := b.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &b.loc.Bucket, Key: aws.String(b.root + key), VersionId: version})
 	if err != nil {
 		return nil, b.s3Error(ctx, OpGet, key, err)
 	}
@@ -303,15 +308,21 @@ func (b *s3Bucket) GetRange(ctx context.Context, key string, off int64, into []b
 		_, err := b.Head(ctx, key)
 		return 0, err
 	}
+	return b.getRange(ctx, key, nil, off, into)
+}
+
+// getRange is get for a valid range that is not empty.
+func (b *s3Bucket) getRange(ctx context.Context, key string, version *string, off int64, into []byte) (int, error) {
 	ctx, end, err := b.begin(ctx, OpGetRange, key)
 	if err != nil {
 		return 0, err
 	}
 	defer end()
 	out, err := b.client.GetObject(ctx, &s3.GetObjectInput{
-		Bucket: &b.loc.Bucket,
-		Key:    aws.String(b.root + key),
-		Range:  aws.String(fmt.Sprintf("bytes=%d-%d", off, off+int64(len(into))-1)),
+		Bucket:    &b.loc.Bucket,
+		Key:       aws.String(b.root + key),
+		VersionId: version,
+		Range:     aws.String(fmt.Sprintf("bytes=%d-%d", off, off+int64(len(into))-1)),
 	})
 	if err != nil {
 		if status, _, ok := httpStatus(err); ok && status == http.StatusRequestedRangeNotSatisfiable {

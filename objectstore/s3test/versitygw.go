@@ -40,14 +40,17 @@ func (s *Server) startVersitygw(ctx context.Context) error {
 	}
 	addr := fmt.Sprintf("127.0.0.1:%d", port)
 	s.Endpoint = "http://" + addr
-	if err := os.Mkdir(s.path("data"), 0o700); err != nil {
-		return err
+	for _, dir := range []string{"data", "versions"} {
+		if err := os.Mkdir(s.path(dir), 0o700); err != nil {
+			return err
+		}
 	}
 	s.ready = func(ctx context.Context) error { return answers(ctx, s.Endpoint+"/healthz") }
 	s.front, err = startProcess(spec{
-		log:  s.path("log"),
-		env:  []string{"ROOT_ACCESS_KEY=" + s.AccessKey, "ROOT_SECRET_KEY=" + s.SecretKey},
-		argv: []string{binary, "--port", addr, "--region", s.Region, "--health", "/healthz", "--keep-alive", "--quiet", "posix", s.path("data")},
+		log: s.path("log"),
+		env: []string{"ROOT_ACCESS_KEY=" + s.AccessKey, "ROOT_SECRET_KEY=" + s.SecretKey},
+		argv: []string{binary, "--port", addr, "--region", s.Region, "--health", "/healthz", "--keep-alive", "--quiet",
+			"posix", "--versioning-dir", s.path("versions"), s.path("data")},
 	})
 	if err != nil {
 		return err
