@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -23,6 +24,8 @@ type BucketCopy struct {
 	Destination objectstore.Options
 	// Verify also compares the content of objects that an earlier run has copied.
 	Verify bool
+	// At, unless it is zero, copies a versioned source as it was at that time.
+	At time.Time
 
 	copier volumelog.Copier
 }
@@ -33,6 +36,7 @@ type CopyResult struct {
 	ObjectsCopied  int64          `json:"objects_copied"`
 	ObjectsPresent int64          `json:"objects_present"` // from an earlier run
 	Bytes          int64          `json:"bytes"`           // copied or compared
+	SiteRecords    int            `json:"site_records"`    // that were copied
 }
 
 // CopiedVolume is the outcome for one volume.
@@ -54,19 +58,26 @@ func (c *BucketCopy) Progress() (done, total int64) {
 // Run copies and verifies. A failure that concerns only one volume is in the result.
 func (c *BucketCopy) Run(ctx context.Context) (out CopyResult, err error) { return c.RunOn(ctx) }
 
-// RunOn is Run for the volumes with the given UUIDs, or for all if none is given.
+// RunOn is Run for the volumes with the given UUIDs, or for all if none is given. Only a copy of all
+// volumes includes the site records.
 func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResult, err error) {
 	if err := c.validate(); err != nil {
 		return out, api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	from, err := openExisting(ctx, c.From, objectstore.Options{})
+	from, err := openAt(ctx, c.From, c.At)
 	if err != nil {
 		return out, err
 	}
 	defer from.Close()
 	m := &c.copier
 	m.From, m.Recheck = objectstore.WithRetry(from, objectstore.RetryOptions{}), c.Verify
-	ids, err := selectVolumes(ctx, m.From, volumes)
+	var records standby.SealedRecords
+	if len(volumes) == 0 { // first, so that they name no volume that is newer than the copy
+		if records, err = standby.ReadSealed(ctx, m.From); err != nil {
+			return out, api.Errorf(api.CodeUnavailable, "source %s: %w", from.URL(), buckets.Advised(err))
+		}
+	}
+	ids, unfinished, err := c.selectAt(ctx, m.From, volumes)
 	if err != nil {
 		return out, err
 	}
@@ -100,7 +111,28 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 		}
 		out.Volumes = append(out.Volumes, copied)
 	}
+	for _, id := range unfinished {
+		out.Volumes = append(out.Volumes, CopiedVolume{UUID: id.String(), Error: "its first copy to the source was unfinished at that time"})
+	}
+	if out.SiteRecords, err = records.CopyTo(ctx, m.To); err != nil {
+		return out, fmt.Errorf("the volumes were copied, but not the site's record; repeat the command: %w", buckets.Advised(err))
+	}
 	return out, nil
+}
+
+// selectAt is selectVolumes, except that a copy of all volumes of the past goes on without those
+// whose first copy was unfinished: waiting would not finish them.
+func (c *BucketCopy) selectAt(ctx context.Context, from objectstore.Bucket, named []string) (ids, unfinished []uuid.UUID, err error) {
+	if !c.At.IsZero() && len(named) == 0 {
+		if unfinished, err = volumelog.IncompleteCopies(ctx, from); err == nil {
+			ids, err = volumelog.ListIDs(ctx, from)
+		}
+		if ids = slices.DeleteFunc(ids, func(id uuid.UUID) bool { return slices.Contains(unfinished, id) }); err != nil || len(ids) > 0 {
+			return ids, unfinished, err
+		}
+	}
+	ids, err = selectVolumes(ctx, from, named)
+	return ids, nil, err
 }
 
 // selectVolumes returns the named volumes of the source, or all. Each must be there in full.

@@ -38,6 +38,8 @@ type Drill struct {
 	Site string // the start of a site's ID, if the bucket has several
 	// Verify reads and authenticates all data, instead of some sectors of each volume.
 	Verify bool
+	// At, unless it is zero, tests a versioned bucket as it was at that time.
+	At time.Time
 
 	done, total atomic.Int64
 	read        ReadSoFar
@@ -73,12 +75,12 @@ type DrilledVolume struct {
 func (d *Drill) Progress() (done, total int64) { return d.done.Load(), d.total.Load() }
 
 // openRecord reads a site's record without a gateway. The caller closes the bucket.
-func openRecord(ctx context.Context, url string, source config.Encryption, site string) (objectstore.Bucket, *volumelog.KeyRing, *standby.Record, error) {
+func openRecord(ctx context.Context, url string, at time.Time, source config.Encryption, site string) (objectstore.Bucket, *volumelog.KeyRing, *standby.Record, error) {
 	keys, err := masterkey.Read(ctx, source)
 	if err != nil {
 		return nil, nil, nil, api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	b, err := openExisting(ctx, url, objectstore.Options{})
+	b, err := openAt(ctx, url, at)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -93,7 +95,7 @@ func openRecord(ctx context.Context, url string, source config.Encryption, site 
 // ReadSiteSetup returns the settings that a site has recorded in its bucket. They include neither the
 // master keys nor the bucket's credentials. The error has api.CodeNotFound if there is no record.
 func ReadSiteSetup(ctx context.Context, url string, keys config.Encryption, site string) (SiteSetup, error) {
-	b, _, record, err := openRecord(ctx, url, keys, site)
+	b, _, record, err := openRecord(ctx, url, time.Time{}, keys, site)
 	if err != nil {
 		return SiteSetup{}, err
 	}
@@ -115,7 +117,7 @@ func HoldsSite(ctx context.Context, url string) bool {
 
 // Run returns an error only if it cannot read the site's record, or if ctx ends.
 func (d *Drill) Run(ctx context.Context) (DrillResult, error) {
-	b, ring, record, err := openRecord(ctx, d.URL, d.Keys, d.Site)
+	b, ring, record, err := openRecord(ctx, d.URL, d.At, d.Keys, d.Site)
 	if err != nil {
 		return DrillResult{}, err
 	}

@@ -72,6 +72,24 @@ func openExisting(ctx context.Context, url string, o objectstore.Options) (objec
 	return raw, nil
 }
 
+// openAt is openExisting for a bucket as it was at a time, or as it is if that is zero.
+func openAt(ctx context.Context, url string, at time.Time) (objectstore.Bucket, error) {
+	b, err := openExisting(ctx, url, objectstore.Options{})
+	if err != nil || at.IsZero() {
+		return b, err
+	}
+	past, err := objectstore.AsOf(ctx, b, at)
+	if err == nil {
+		return past, nil
+	}
+	_ = b.Close() // it was only read
+	code := api.CodeUnavailable
+	if errors.Is(err, objectstore.ErrNotVersioned) || errors.Is(err, objectstore.ErrBeyondReach) {
+		code = api.CodeConflict
+	}
+	return nil, api.Errorf(code, "cannot read %s as of %s: %w", api.ReadableURLs(b.URL()), at.Format(time.RFC3339), err)
+}
+
 // InspectBucket describes the volumes of a bucket from what is in it, and changes nothing. With
 // verify it reads every object whole and checks every checksum. What it reads is counted in read as it goes.
 func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar) ([]api.BucketVolume, error) {
@@ -80,11 +98,17 @@ func InspectBucket(ctx context.Context, url string, verify bool, read *ReadSoFar
 
 // InspectBucketWithKeys is InspectBucket that also authenticates the volumes whose master key it gets.
 func InspectBucketWithKeys(ctx context.Context, url string, verify bool, read *ReadSoFar, source config.Encryption) ([]api.BucketVolume, error) {
+	return InspectBucketAt(ctx, url, time.Time{}, verify, read, source)
+}
+
+// InspectBucketAt is InspectBucketWithKeys for a versioned bucket as it was at a time. The zero time
+// means the present.
+func InspectBucketAt(ctx context.Context, url string, at time.Time, verify bool, read *ReadSoFar, source config.Encryption) ([]api.BucketVolume, error) {
 	keys, err := masterkey.Read(ctx, source)
 	if err != nil {
 		return nil, api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	raw, err := openExisting(ctx, url, objectstore.Options{})
+	raw, err := openAt(ctx, url, at)
 	if err != nil {
 		return nil, err
 	}

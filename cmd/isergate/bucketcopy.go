@@ -22,7 +22,10 @@ gateway and no master key. The source may be in use: the copy holds at least wha
 when the command began. Repeat the command to resume or update a copy.
 
 No data in the destination is replaced or deleted, and an earlier copy stays restorable if the update is
-interrupted. To move running volumes to the copy, follow with "isergate bucket repoint".`,
+interrupted. To move running volumes to the copy, follow with "isergate bucket repoint". A copy of all
+volumes includes the site's record, for "isergate recovery rebuild".
+
+` + pastHelp,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			job.From, job.To = args[0], args[1]
@@ -43,6 +46,9 @@ interrupted. To move running volumes to the copy, follow with "isergate bucket r
 					row(w, dash(v.Name), v.UUID, v.LSN, yes(v.Error == "" && v.Obstacle == ""))
 				}
 				fmt.Fprintf(w, "Copied %s and verified %s; already present: %d.\n", units.Count(result.ObjectsCopied, "object"), size(result.Bytes), result.ObjectsPresent)
+				if result.SiteRecords > 0 {
+					fmt.Fprintf(w, "Copied %s.\n", units.Count(result.SiteRecords, "site record"))
+				}
 			})
 			for _, v := range result.Volumes {
 				if v.Error != "" {
@@ -56,6 +62,7 @@ interrupted. To move running volumes to the copy, follow with "isergate bucket r
 			return err
 		}),
 	}
+	addPastFlag(cmd, &job.At)
 	flags, to := cmd.Flags(), &job.Destination
 	flags.StringArrayVar(&volumes, "volume", nil, "copy only the volume with this `UUID`; repeat it for several, and for a clone's ancestors")
 	flags.BoolVar(&job.Verify, "verify", false, "also compare the content of objects that are already in the destination")

@@ -140,13 +140,15 @@ keeps serving its volumes. To move them to other nodes, use "isergate cluster dr
 func (c *cli) bucket() *cobra.Command {
 	var verify bool
 	var keys config.Encryption
+	var at time.Time
 	cmd := &cobra.Command{
 		Use: "inspect URL", Short: "List the volumes of a bucket, without a gateway and without changing anything", Args: cobra.ExactArgs(1),
+		Long: "List the volumes of a bucket, without a gateway and without changing anything.\n\n" + pastHelp,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			var read gateway.ReadSoFar
 			stop := c.meter(func() reading { return reading{text: inspected(&read), done: read.Bytes.Load(), unit: "bytes"} })
-			volumes, err := gateway.InspectBucketWithKeys(ctx, args[0], verify, &read, keys)
+			volumes, err := gateway.InspectBucketAt(ctx, args[0], at, verify, &read, keys)
 			stop()
 			if err != nil {
 				return err
@@ -156,7 +158,7 @@ func (c *cli) bucket() *cobra.Command {
 			}
 			if verify && len(volumes) == 0 {
 				c.warn("nothing to verify: the bucket has no volumes; check the URL and its prefix")
-			} else if verify {
+			} else if verify && at.IsZero() {
 				c.reportDamage(ctx, args[0], volumes)
 			}
 			var refused []string
@@ -167,7 +169,9 @@ func (c *cli) bucket() *cobra.Command {
 						refused = append(refused, v.Name)
 					}
 				}
-				if v.Purging {
+				if v.Purging && !at.IsZero() {
+					c.warn("volume %s was being purged at that time: to restore it, choose an earlier one", v.UUID)
+				} else if v.Purging {
 					c.warn("the purge of volume %s is unfinished; if no gateway is running it, finish it with \"isergate bucket purge\"", v.UUID)
 				}
 				if v.CorruptGarbage > 0 {
@@ -199,6 +203,7 @@ func (c *cli) bucket() *cobra.Command {
 	cmd.Flags().StringVar(&keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
 	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
+	addPastFlag(cmd, &at)
 	return group("bucket", "Inspect, copy, purge and switch buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint())
 }
 

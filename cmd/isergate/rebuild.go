@@ -61,7 +61,9 @@ func (c *cli) recoveryDrill() *cobra.Command {
 snapshots and objects are complete, and decrypt samples of its data. URL is the site's bucket or a mirror.
 
 The command needs no gateway and only read access, and the site can keep running. The exit code is 1 if a
-rebuild would fail or leave anything out.`,
+rebuild would fail or leave anything out.
+
+` + pastHelp,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			drill.URL = args[0]
@@ -89,6 +91,7 @@ rebuild would fail or leave anything out.`,
 	cmd.Flags().StringVar(&drill.Keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
 	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().StringVar(&drill.Site, "site", "", "the site's `ID`, if the bucket holds several")
+	addPastFlag(cmd, &drill.At)
 	cmd.Flags().BoolVar(&drill.Verify, "verify", false, "download and authenticate all data, which may cost money")
 	return cmd
 }

@@ -35,7 +35,7 @@ func FindRecord(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRi
 		return nil, rules.NotFound("%s holds no record of site %.40q: leave out --site to list the sites", url, site)
 	case errors.Is(err, standby.ErrNoRecord):
 		return nil, rules.NotFound(`%s holds no site record: check the URL and its prefix. `+
-			`For a site below format level 6, or a bucket made by "bucket copy", use "isergate volume restore --all"`, url)
+			`For a site below format level 6, or a copy of only some volumes, use "isergate volume restore --all"`, url)
 	case errors.Is(err, volumelog.ErrKeyMissing):
 		return nil, rules.Conflict("cannot open the site's record: %w", err).Because(api.ReasonKeyMissing)
 	case errors.Is(err, objectstore.ErrCorrupt):
