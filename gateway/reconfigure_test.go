@@ -47,7 +47,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 			cost.currency: EUR, cost.storage_per_gib: 0.1, cost.put_per_thousand: 0.1, cost.get_per_thousand: 0.1, cost.egress_per_gib: 0.1,
 			cost.monthly_budget: 100, cost.mirrors: {far: {egress_per_gib: 0}},
 			destage.rate: 100MiB/s, destage.time_zone: UTC, destage.windows: ["mon-fri 08:00-18:00 50MiB/s"]`, warning: "keeps 32MiB"},
-		{keys: `data_dir: DIR/e, cache.segment: 32MiB, cache.journal: 128MiB, bucket.url: "file://DIR/b", bucket.single_writer: true, bucket.requests: 8,
+		{keys: `data_dir: DIR/e, cache.segment: 32MiB, cache.journal: 128MiB, bucket.url: "file://DIR/b", bucket.single_writer: true, bucket.extend_locks: true, bucket.requests: 8,
 			encryption.key_file: "", encryption.key_command: cat DIR/key, portals: ["NET.1:7401,transport=tcp"],
 			metrics.listen: "127.0.0.1:0", metrics.no_volume_histograms: true, dashboard.listen: "127.0.0.1:0", debug.pprof: "127.0.0.1:0",
 			cluster.listen: "NET.1:7400", cluster.advertise: "NET.1:7400", cluster.zone: z, cluster.lease: 10s, cluster.witness: true`,

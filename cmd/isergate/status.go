@@ -37,9 +37,10 @@ func (c *cli) status() *cobra.Command {
 			}
 			printErr := c.print(struct {
 				api.Status
-				Verdict  api.Severity  `json:"verdict,omitempty"`
-				Problems []api.Problem `json:"problems,omitzero"`
-			}{s, h.Verdict, h.Problems}, func(w io.Writer) { printStatus(w, s, h, c.details) })
+				Verdict  api.Severity      `json:"verdict,omitempty"`
+				Problems []api.Problem     `json:"problems,omitzero"`
+				Reach    []api.BucketReach `json:"reach,omitempty"`
+			}{s, h.Verdict, h.Problems, h.Reach}, func(w io.Writer) { printStatus(w, s, h, c.details) })
 			return cmp.Or(err, printErr)
 		}),
 	}
@@ -185,6 +186,14 @@ func printStatus(w io.Writer, s api.Status, h api.Health, details bool) {
 		row(w, "Last contact", when(s.Buckets[0].LastContact))
 	}
 	printOtherBuckets(w, s.Buckets)
+	for _, r := range h.Reach {
+		if r.Mirror != "" {
+			r.Summary = "mirror " + r.Mirror + ": " + r.Summary
+		} else if r.Bucket != s.Bucket.URL {
+			r.Summary = r.Bucket + ": " + r.Summary
+		}
+		row(w, "Versions", r.Summary)
+	}
 	row(w, "Portals", list(addresses))
 	for _, link := range s.RDMA {
 		row(w, "RDMA", link)

@@ -10,6 +10,8 @@ type Conditions struct {
 	Hosts map[string]time.Time `json:"hosts,omitempty"`
 	// Settings has a cluster member's value of each site-wide setting. Secrets appear as digests.
 	Settings map[string]string `json:"settings,omitempty"`
+	// Reach is what the coordinator knows of the versioned buckets.
+	Reach []BucketReach `json:"reach,omitempty"`
 	// Undecided has the IDs of problems that the node cannot rule out yet, as after a start.
 	// collection_failing is followed by a colon and the UUID of a volume.
 	Undecided []string `json:"undecided,omitempty"`

@@ -87,6 +87,8 @@ type Health struct {
 	Verdict  Severity  `json:"verdict"`  // the worst severity, notices aside: ok, warning or critical
 	Problems []Problem `json:"problems"` // most severe first, with dismissed notices last
 	Silences []Silence `json:"silences,omitempty"`
+	// Reach says how far back each versioned bucket and mirror can be restored.
+	Reach []BucketReach `json:"reach,omitempty"`
 }
 
 // Problem is one cause, however many objects it affects.

@@ -58,6 +58,7 @@ type Overview struct {
 	Buckets       []BucketUse    `json:"buckets"`        // the views of all nodes combined, without volume names
 	RefusedLogins []RefusedLogin `json:"refused_logins"` // oldest first
 	Silences      []Silence      `json:"silences,omitempty"`
+	Reach         []BucketReach  `json:"reach,omitempty"` // as in Health
 }
 
 // NodeOverview is one node of an Overview.

@@ -112,6 +112,8 @@ type Bucket struct {
 	SSE          string `yaml:"sse"`
 	SSEKMSKeyID  string `yaml:"sse_kms_key_id"`
 	StorageClass string `yaml:"storage_class"`
+	// ExtendLocks keeps the objects locked in every bucket and mirror that has a default retention.
+	ExtendLocks bool `yaml:"extend_locks"`
 }
 
 // Upload returns the options for new objects.

@@ -22,6 +22,7 @@ data_dir: /var/lib/isergate
 bucket:
   url: s3://bucket/prefix?region=eu-central-1
   single_writer: true
+  extend_locks: true
   sse: aws:kms
   sse_kms_key_id: alias/k
   storage_class: STANDARD_IA
@@ -122,7 +123,7 @@ func TestLoadFull(t *testing.T) {
 		Cost:       Cost{"EUR", new(0.01), new(0.002), new(0.0001), new(0.0), new(500.0), &map[string]MirrorPrices{}},
 
 		DataDir:       "/var/lib/isergate",
-		Bucket:        Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
+		Bucket:        Bucket{URL: "s3://bucket/prefix?region=eu-central-1", SingleWriter: true, ExtendLocks: true, Requests: 16, SSE: "aws:kms", SSEKMSKeyID: "alias/k", StorageClass: "STANDARD_IA"},
 		Portals:       []Portal{{"10.0.0.1:3260", "gw.example.com:3260", "auto", "", ""}, {"[::1]:3260", "", "auto", "owner", ""}, {"10.0.0.2:3260", "", "iser", "", ""}},
 		Open:          true,
 		DeletionDelay: 168 * time.Hour,

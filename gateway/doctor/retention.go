@@ -39,5 +39,8 @@ func checkRetention(ctx context.Context, c store) []Finding {
 	default:
 		f.Result, f.Detail = OK, cmp.Or(f.Detail, "no versioning, object lock, expiry or archiving found")
 	}
+	if r.Versioned {
+		return []Finding{f, checkRestore(ctx, b, r)}
+	}
 	return []Finding{f}
 }

@@ -17,6 +17,7 @@ const (
 	Defragment Job = "defragment"     // rewriting data in order of address
 	Scrub      Job = "scrub"          // the daily scrub
 	Verify     Job = "verify"         // verification on request
+	Lock       Job = "lock"           // reading and extending object locks
 	Recovery   Job = "recovery_check" // trial restores
 	Mirror     Job = "mirror"         // copies, audits and deletions in a mirror
 	Export     Job = "export"         // exports and diffs

@@ -187,6 +187,7 @@ func (b *Set) Watch(ctx context.Context, coordinator func() bool) {
 	var safety sync.WaitGroup
 	defer safety.Wait()
 	safety.Go(func() { b.watchSafety(ctx, coordinator) })
+	safety.Go(func() { b.watchLocks(ctx, coordinator) })
 	tick := time.NewTicker(outagePoll)
 	defer tick.Stop()
 	for {

@@ -41,6 +41,8 @@ type Set struct {
 	created     time.Time
 	idleChecked time.Time // only ProbeIdle uses it
 
+	lockStates lockStates
+
 	outages sync.Mutex // guards the outage of every attachment
 
 	mu       sync.Mutex // guards attached and failed

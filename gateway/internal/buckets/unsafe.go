@@ -72,9 +72,10 @@ func (b *Set) watchSafety(ctx context.Context, coordinator func() bool) {
 	}
 }
 
-// Faults lists the unsafe rules of the buckets in use, and an archived object of each volume that
-// has one. It sends no request.
-func (b *Set) Faults() (faults []api.Fault) {
+// Faults lists the ending locks and unsafe rules of the buckets in use, and an archived object of each
+// volume that has one. It sends no request.
+func (b *Set) Faults() []api.Fault {
+	faults := b.lockFaults()
 	for url, a := range b.all() {
 		if !a.usable() || !b.used(url) {
 			continue

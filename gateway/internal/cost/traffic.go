@@ -83,6 +83,8 @@ func (e *estimator) extrapolate(l line, seconds float64) line {
 		seconds = max(seconds, e.Config.Scrub.Interval.Seconds())
 	case meter.Recovery:
 		seconds = max(seconds, e.Config.Scrub.RecoveryInterval.Seconds())
+	case meter.Lock: // the period depends on the bucket; this is that of a lock of 35 days
+		seconds = max(seconds, 7*day.Seconds())
 	case meter.Listing:
 		seconds = max(seconds, day.Seconds())
 	}

@@ -130,6 +130,14 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 		f.Title = "Reservation without multipath"
 		return f
+	case "locks_ending":
+		f := e.locks(x, "Objects in bucket %s are not kept locked.", "Remove the cause. Until then, a key that may delete versions can destroy unlocked data.")
+		f.Title = "Locks cannot be kept"
+		return f
+	case "locks_not_extended":
+		f := e.locks(x, "The locks of old objects in bucket %s end soon, or have ended.", "Set bucket.extend_locks, or dismiss this notice if the locks need not last.")
+		f.Title, f.Severity, f.Action = "Locks are not extended", api.SeverityNotice, api.ActionDismiss
+		return f
 	case "journal_file_deleted":
 		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
 			"A journal file was deleted on %s, so new writes are refused, and a restart would lose those that are not uploaded.",
@@ -154,6 +162,18 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		return f
 	}
 	return nil
+}
+
+// LockProblems returns the IDs that the problems of a bucket's locks may have.
+func LockProblems(url string) []string {
+	prefix, subject := string(api.ProblemNodeImpaired)+":", "-"+bucketSubject(url)
+	return []string{prefix + "locks_ending" + subject, prefix + "locks_not_extended" + subject}
+}
+
+func (e *evaluation) locks(x api.Fault, summary, next string) *finding {
+	f, _ := e.problem(api.ProblemNodeImpaired, x.Type+"-"+bucketSubject(x.Bucket))
+	f.Bucket, f.Summary, f.Next, f.Command = x.Bucket, fmt.Sprintf(summary, api.ReadableURLs(x.Bucket)), next, "isergate problem list --details"
+	return f
 }
 
 func (e *evaluation) unsafe(x api.Fault, cause, summary, next string) *finding {

@@ -26,7 +26,7 @@ const rollingChange = 15 * time.Minute
 var SiteSettings = map[string]bool{
 	MasterKeys: true, APIToken: false, Authority: false,
 	"open": true, "deletion_delay": true, "iscsi.require_discovery_chap": true, "cluster.lease": true, "cache.journal": true,
-	"bucket.single_writer": true, "bucket.sse": true, "bucket.sse_kms_key_id": true, "bucket.storage_class": false,
+	"bucket.single_writer": true, "bucket.sse": true, "bucket.sse_kms_key_id": true, "bucket.storage_class": false, "bucket.extend_locks": true,
 	"gc.manual": false, "gc.grace": true, "gc.min_age": true, "gc.keeps_deleted": true, "gc.keep_tombstones": true,
 	"cache.dirty_budget": false, "cache.object_age": true, "cache.unmet_after": false, "cache.command_wait": false,
 	"scrub.disabled": false, "scrub.no_reads": false, "scrub.interval": false, "scrub.read_period": false, "scrub.recovery_interval": false,

@@ -95,6 +95,9 @@ func (a *Service) undecided() []string {
 	for _, url := range a.opt.Buckets.RulesUnknown() {
 		ids = append(ids, health.RuleProblem(url))
 	}
+	for _, url := range a.opt.Buckets.LocksUnknown() {
+		ids = append(ids, slices.DeleteFunc(health.LockProblems(url), func(id string) bool { return !a.opt.Health.IsOpen(id) })...)
+	}
 	if !a.chartsStored.Load() {
 		ids = append(ids, string(api.ProblemNodeImpaired)+":charts_failing")
 	}

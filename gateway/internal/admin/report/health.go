@@ -48,7 +48,7 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 // Health implements api.HealthService. Unlike Overview it is never old.
 func (a *Service) Health(ctx context.Context) (api.Health, error) {
 	o := a.BuildOverview(ctx)
-	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences}, ctx.Err()
+	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences, Reach: o.Reach}, ctx.Err()
 }
 
 // actOn finds an open problem that allows an action, and the UUIDs of its volumes by name.

@@ -55,6 +55,9 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 		}
 		r := x.Value
 		conditions[x.Node.ID] = r.Conditions
+		if r.Conditions != nil && out.Reach == nil {
+			out.Reach = r.Conditions.Reach
+		}
 		events = append(events, fleet.Answer[[]api.Event]{Node: x.Node, Value: r.Status.Events})
 		refusals = append(refusals, fleet.Answer[[]api.RefusedLogin]{Node: x.Node, Value: r.RefusedLogins})
 		r.Status.Events = []api.Event{}

@@ -1,0 +1,174 @@
+package buckets
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/reserve"
+)
+
+const (
+	day           = 24 * time.Hour
+	parallelLocks = 16
+	lockAttempts  = 5 // for one object
+)
+
+// lockPeriod is the default retention of a bucket. A pass runs five times in a period, and extends the
+// locks that have less than three quarters of it left. So no lock has less than 55% left.
+type lockPeriod time.Duration
+
+func periodOf(r objectstore.Retention) lockPeriod { return lockPeriod(time.Duration(r.LockDays) * day) }
+
+func (p lockPeriod) betweenPasses() time.Duration { return time.Duration(p) / 5 }
+
+func (p lockPeriod) due(until time.Time) bool { return time.Until(until) < time.Duration(p)/4*3 }
+
+// extended is the first midnight in UTC that is a whole period away.
+func (p lockPeriod) extended() time.Time {
+	return time.Now().Add(time.Duration(p) + day).Truncate(day).UTC()
+}
+
+// LockEndsSoon reports whether a lock has less than half of the bucket's default retention left.
+func LockEndsSoon(r objectstore.Retention, until time.Time) bool {
+	return time.Until(until) < time.Duration(periodOf(r))/2
+}
+
+// lockSurvey is the result of a pass over a bucket's objects.
+type lockSurvey struct {
+	began   time.Time
+	objects int
+	// firstEnd is the earliest end of a lock, or zero if an object has none. Without extension, it
+	// is inferred from the upload dates.
+	firstEnd time.Time
+	unlocked bool  // the store had given some object no lock
+	refused  error // why locks were not extended
+}
+
+// lockPass visits every current object. The scrub would miss the site's record, and the objects of
+// volumes that no node serves.
+type lockPass struct {
+	bucket   objectstore.Bucket
+	locker   objectstore.Locker
+	settings objectstore.Retention
+	probed   chan func() error // holds the probe; whoever has taken it may call it
+
+	mu sync.Mutex // guards lockSurvey
+	lockSurvey
+}
+
+// surveyLocks only lists the bucket, unless extend is set. If the store refuses to extend locks, the
+// pass still reads them all.
+func surveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.Locker, r objectstore.Retention, extend bool) (lockSurvey, error) {
+	p := &lockPass{bucket: b, locker: locker, settings: r, lockSurvey: lockSurvey{began: time.Now().UTC()}}
+	retrying := objectstore.WithRetry(b, objectstore.RetryOptions{})
+	p.probed = make(chan func() error, 1)
+	p.probed <- sync.OnceValue(func() error {
+		return repeat(ctx, func() error {
+			meter.Note(ctx, b, "", meter.Counts{Put: 1})
+			return objectstore.ProbeLocks(ctx, b, objectstore.Lock{Mode: r.LockMode, Until: periodOf(r).extended()})
+		})
+	})
+	for after := ""; ; {
+		page, err := retrying.List(ctx, "", after, objectstore.MaxListPage)
+		if err != nil {
+			return lockSurvey{}, err
+		}
+		visits, ctx := errgroup.WithContext(ctx)
+		visits.SetLimit(parallelLocks)
+		for _, o := range page {
+			switch after = o.Key; {
+			case strings.HasPrefix(o.Key, "probe/"), strings.HasPrefix(o.Key, reserve.Prefix):
+			case extend:
+				visits.Go(func() error { return p.visit(ctx, o.Key) })
+			default:
+				p.note(o.Modified.Add(time.Duration(periodOf(r))), false, nil)
+			}
+		}
+		if err := visits.Wait(); err != nil || len(page) < objectstore.MaxListPage {
+			return p.lockSurvey, err
+		}
+	}
+}
+
+// probe runs before the first extension. Its callers wait on a channel, which simulated time allows.
+func (p *lockPass) probe() error {
+	once := <-p.probed
+	defer func() { p.probed <- once }()
+	return once()
+}
+
+func (p *lockPass) visit(ctx context.Context, key string) error {
+	var lock objectstore.Lock
+	err := repeat(ctx, func() (err error) {
+		meter.Note(ctx, p.bucket, key, meter.Counts{Get: 1})
+		lock, err = p.locker.Lock(ctx, key)
+		return err
+	})
+	if errors.Is(err, objectstore.ErrNotFound) { // collected since the listing
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("cannot read a lock (s3:GetObjectRetention): %w", err)
+	}
+	if !periodOf(p.settings).due(lock.Until) {
+		p.note(lock.Until, false, nil)
+		return nil
+	}
+	longer := objectstore.Lock{Mode: p.settings.LockMode, Until: periodOf(p.settings).extended()}
+	if time.Now().Before(lock.Until) { // a lock in force keeps its mode
+		longer.Mode = cmp.Or(lock.Mode, longer.Mode)
+	}
+	if err = p.probe(); err == nil {
+		err = repeat(ctx, func() error {
+			meter.Note(ctx, p.bucket, key, meter.Counts{Put: 1})
+			return p.locker.SetLock(ctx, key, longer)
+		})
+		if errors.Is(err, objectstore.ErrNotFound) {
+			return nil
+		}
+	}
+	switch {
+	case err == nil:
+		p.note(longer.Until, lock.Until.IsZero(), nil)
+	case errors.Is(err, objectstore.ErrLockRedates):
+		p.note(lock.Until, lock.Until.IsZero(), err)
+	case objectstore.Classify(err) == objectstore.ClassTransient:
+		return fmt.Errorf("cannot extend a lock: %w", err)
+	default:
+		p.note(lock.Until, lock.Until.IsZero(), fmt.Errorf("cannot extend a lock (s3:PutObjectRetention): %w", err))
+	}
+	return nil
+}
+
+func (p *lockPass) note(until time.Time, unlocked bool, refused error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.objects++; p.objects == 1 || until.Before(p.firstEnd) {
+		p.firstEnd = until
+	}
+	p.unlocked, p.refused = p.unlocked || unlocked, cmp.Or(p.refused, refused)
+}
+
+// repeat calls f again after a transient error, so that one does not end a long pass.
+func repeat(ctx context.Context, f func() error) error {
+	pause := backoff.New(200*time.Millisecond, 5*time.Second)
+	for attempt := 1; ; attempt++ {
+		if err := f(); !mayPass(err) || attempt == lockAttempts || ctx.Err() != nil || pause.Wait(ctx) != nil {
+			return err
+		}
+	}
+}
+
+// mayPass reports whether err may end without anyone's help.
+func mayPass(err error) bool {
+	return objectstore.Classify(err) == objectstore.ClassTransient && !errors.Is(err, objectstore.ErrLockRedates)
+}
