@@ -212,7 +212,7 @@ func TestLockedBucketOnServers(t *testing.T) {
 			check(err)
 			defer b.Close()
 			var many []string
-			for i := range testtier.Long.Pick(3, 700) { // with their later versions, more than one page
+			for i := range testtier.Long.Pick(3, 420) { // with what Wipe adds, more than one page
 				key := fmt.Sprintf("many/%04d", i)
 				check(b.PutIfAbsent(ctx, key, []byte(strconv.Itoa(i))))
 				many = append(many, key+"="+strconv.Itoa(i))
