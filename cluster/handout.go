@@ -17,13 +17,20 @@ import (
 // handedValidity is the time that a new node has between its set-up and its first start.
 const handedValidity = 24 * time.Hour
 
-// A SetupFunc returns the secrets for a new node. replaced is the node that it will replace, or nil.
-type SetupFunc func(replaced *meta.Node) ([]byte, error)
+// Applicant describes the machine that asks for a Handout.
+type Applicant struct {
+	Name    string `json:"name,omitempty"` // empty unless its operator has chosen one
+	Address string `json:"address,omitempty"`
+	Replace string `json:"replace,omitempty"` // a node that is down
+}
+
+// A SetupFunc returns the secrets for a new node, or refuses it. replaced is the node that it will replace, or nil.
+type SetupFunc func(a Applicant, replaced *meta.Node) ([]byte, error)
 
 type handoutRequest struct {
-	Token   uuid.UUID       `json:"token"`
-	Secret  identity.Secret `json:"secret"`
-	Replace string          `json:"replace,omitempty"`
+	Token  uuid.UUID       `json:"token"`
+	Secret identity.Secret `json:"secret"`
+	Applicant
 }
 
 // Handout is what the holder of a set-up token gets. It is a secret.
@@ -53,15 +60,15 @@ func (m *Member) NewSetupToken(ctx context.Context, validity time.Duration, setu
 	return t.Text()
 }
 
-// FetchHandout uses up a token of NewSetupToken. replace names a node that is down, or is empty.
-func FetchHandout(ctx context.Context, token, replace string) (h Handout, _ error) {
+// FetchHandout uses up a token of NewSetupToken, unless the applicant is refused.
+func FetchHandout(ctx context.Context, token string, a Applicant) (h Handout, _ error) {
 	t, err := identity.ParseToken(token)
 	if err != nil {
 		return h, err
 	}
 	var errs []error
 	for _, address := range t.Addresses {
-		err := askOpenly(ctx, address, "/setup", t.Authority, nil, handoutRequest{t.ID, t.Secret, replace}, &h)
+		err := askOpenly(ctx, address, "/setup", t.Authority, nil, handoutRequest{t.ID, t.Secret, a}, &h)
 		if err == nil || errors.Is(err, meta.ErrRefused) {
 			return h, err
 		}
@@ -96,7 +103,7 @@ func (m *Member) exchange(ctx context.Context, q handoutRequest) (h Handout, _ e
 	if err != nil {
 		return h, err
 	}
-	if h.Setup, err = setup.(SetupFunc)(replaced); err != nil {
+	if h.Setup, err = setup.(SetupFunc)(q.Applicant, replaced); err != nil {
 		return h, refuseJoin("%v", err)
 	}
 	next, record, err := m.newToken(handedValidity)

@@ -2,7 +2,9 @@ package gateway
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitesetup"
 )
 
 const testDelay = 10 * time.Minute
@@ -314,6 +317,42 @@ func TestTokenCannotGetAroundTheDelay(t *testing.T) {
 		n.wantReply(token, "POST /v1/standby/promote", api.PromoteSite{Force: true, Rebuild: &api.RebuildSite{Standalone: true}}, api.ReasonSocketOnly)
 		n.wantReply(token, "POST /v1/standby/follow", api.FollowSite{URL: url}, "")
 		n.wantReply(token, "POST /v1/standby/promote", api.PromoteSite{Force: true}, api.ReasonSocketOnly)
-		noError(s.t, errorOf(n.client.PromoteSite(ctx, api.PromoteSite{Force: true})))
+		p, err := n.client.PromoteSite(ctx, api.PromoteSite{Force: true})
+		if err != nil || !strings.Contains(strings.Join(p.Warnings, "\n"), "deletion_delay: 10m") {
+			s.t.Errorf("%q, %v", p.Warnings, err)
+		}
 	})
+}
+
+// A node that was set up without the site's record would replace that record with its own settings.
+func TestRebuildRefusesANodeWithoutTheSitesGuards(t *testing.T) {
+	for lacking, refusal := range map[string]string{"delay": "deletion_delay: 10m", "authority": "certificate authority", "nothing": ""} {
+		runWorld(t, 1, func(w *simWorld) {
+			t, bucket, file := w.t, w.newBucket("first"), w.t.TempDir()+"/authority.key"
+			authority, err := sitesetup.NewAuthority(time.Now())
+			noError(t, errors.Join(err, os.WriteFile(file, authority, 0o600)))
+			newSite := func(name, lacking string) *worldSite {
+				o := sharedKey
+				o.bucket, o.configure = bucket, func(c *config.Config) {
+					c.DeletionDelay, c.API.AuthorityKey = either(lacking == "delay", 0, testDelay), either(lacking == "authority", "", file)
+				}
+				return w.newSite(name, o)
+			}
+			lost := newSite("a", "nothing")
+			worldDisk(lost.nodes[0], api.CreateVolume{}).mustFill('a')
+			time.Sleep(time.Minute)
+			lost.wipe()
+			c := newSite("b", lacking).client()
+			_, err = c.PromoteSite(t.Context(), api.PromoteSite{Rebuild: new(api.RebuildSite)})
+			if refusal == "" {
+				noError(t, err)
+				return
+			}
+			wantRefusal(t, err, refusal)
+			p, err := c.PromoteSite(t.Context(), api.PromoteSite{Rebuild: new(api.RebuildSite), Force: true})
+			if err != nil || !strings.Contains(strings.Join(p.Warnings, "\n"), refusal) {
+				t.Errorf("%q, %v", p.Warnings, err)
+			}
+		})
+	}
 }

@@ -27,7 +27,7 @@ func (n *simNode) fetchSetup(from *simNode, replace string) (SiteSetup, error) {
 	if err != nil {
 		return SiteSetup{}, err
 	}
-	return FetchSiteSetup(ctx, token.Token, n.cfg.Cluster.Listen, replace)
+	return FetchSiteSetup(ctx, token.Token, Applicant{Address: n.cfg.Cluster.Listen, Replace: replace})
 }
 
 // initToReplace is "isergate init --join --replace" on a wiped node.
@@ -162,14 +162,16 @@ func TestTokenHandsOutKeysOnce(t *testing.T) {
 			return out.Token
 		}
 		fetch := func(token, replace string) (SiteSetup, error) {
-			return FetchSiteSetup(ctx, token, "192.0.2.9:3262", replace)
+			return FetchSiteSetup(ctx, token, Applicant{Address: "192.0.2.9:3262", Replace: replace})
 		}
 
 		once := token(api.NewToken{Keys: true})
 		wantRefusal(t, errorOf(fetch(once, "nosuch")), "no node")
 		wantRefusal(t, errorOf(fetch(once, "a1")), "is running")
+		wantRefusal(t, errorOf(FetchSiteSetup(ctx, once, Applicant{Address: site.nodes[2].cfg.Cluster.Listen})), "--replace a3")
+		wantRefusal(t, errorOf(FetchSiteSetup(ctx, once, Applicant{Name: "a2", Address: "192.0.2.9:3262"})), "has that name")
 		remote, _ := identity.NewToken("", []string{"192.0.2.1:3262"}).Text() // refused before any connection
-		wantRefusal(t, errorOf(FetchSiteSetup(ctx, remote, "127.0.0.1:3262", "")), "cannot reach")
+		wantRefusal(t, errorOf(FetchSiteSetup(ctx, remote, Applicant{Address: "127.0.0.1:3262"})), "cannot reach")
 		var got atomic.Pointer[SiteSetup]
 		var all sync.WaitGroup
 		for range 4 {

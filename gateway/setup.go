@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,6 +21,9 @@ import (
 	"github.com/isergate/isergate/internal/sitesetup"
 )
 
+// Applicant describes a new node to its site.
+type Applicant = cluster.Applicant
+
 // SiteSetup is what a new node takes over from its site. It is a secret.
 type SiteSetup struct {
 	Settings string            `json:"settings"` // YAML, without a node's name, addresses and paths
@@ -30,13 +34,12 @@ type SiteSetup struct {
 	JoinToken string `json:"-"`
 }
 
-// FetchSiteSetup uses up a token that was made with api.NewToken.Keys. address is the new node's
-// cluster address. replace names a node that is down, or is empty.
-func FetchSiteSetup(ctx context.Context, token, address, replace string) (s SiteSetup, _ error) {
-	if t, err := identity.ParseToken(token); err == nil && isLoopback(address) && !isLoopback(t.Addresses[0]) {
-		return s, rules.Invalid("the other nodes cannot reach %s: give this machine's address with --address", address)
+// FetchSiteSetup uses up a token that was made with api.NewToken.Keys.
+func FetchSiteSetup(ctx context.Context, token string, a Applicant) (s SiteSetup, _ error) {
+	if t, err := identity.ParseToken(token); err == nil && isLoopback(a.Address) && !isLoopback(t.Addresses[0]) {
+		return s, rules.Invalid("the other nodes cannot reach %s: give this machine's address with --address", a.Address)
 	}
-	h, err := cluster.FetchHandout(ctx, token, replace)
+	h, err := cluster.FetchHandout(ctx, token, a)
 	switch {
 	case errors.Is(err, identity.ErrToken):
 		return s, rules.Invalid(`invalid or truncated token: create one with "isergate cluster token --keys" on a node of the site`)
@@ -87,7 +90,13 @@ func (n *Node) sharedSetup(omitted ...string) (sitesetup.Setup, error) {
 }
 
 // handOutSetup implements cluster.SetupFunc.
-func (n *Node) handOutSetup(replaced *meta.Node) ([]byte, error) {
+func (n *Node) handOutSetup(a cluster.Applicant, replaced *meta.Node) ([]byte, error) {
+	for _, x := range n.member.Raft.Roster() {
+		name := n.monitor.OwnName(x.ID)
+		if replaced == nil && (x.Address == a.Address || a.Name != "" && name == a.Name) {
+			return nil, fmt.Errorf("node %s at %s has that name or address: choose another, or if this machine takes its place, add --replace %[1]s", cmp.Or(name, x.Address), x.Address)
+		}
+	}
 	shared, err := n.sharedSetup()
 	if err != nil {
 		return nil, fmt.Errorf("node %s cannot read the files to hand out: %w; give them the group isergate and the mode 640", n.cfg.NodeName(), err)

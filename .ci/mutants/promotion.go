@@ -33,7 +33,7 @@ func init() {
 		{
 			name: "sites: a promotion does not name unpublished volumes",
 			file: admin + "switchover/promote.go",
-			from: "range t.unknownVolumes(ctx) {",
+			from: "range UnknownVolumes(ctx, bucket, site, new(a.opt.Catalog.State())) {",
 			to:   "range []string{} {",
 			test: simulated,
 		},

@@ -70,6 +70,9 @@ func windowOf(h api.HistoryWindow) string {
 	if h.Start.IsZero() {
 		text = formatSeconds(h.Seconds) + "; not in the bucket yet"
 	}
+	if !h.NextAt.IsZero() {
+		text += "; a token has it shortened to " + formatSeconds(h.NextSeconds) + " at " + when(&h.NextAt)
+	}
 	if h.Gaps > 0 {
 		text += "; " + units.Count(h.Gaps, "gap")
 	}

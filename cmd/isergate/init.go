@@ -227,7 +227,7 @@ func (s *setup) fetchShared(ctx context.Context, stdin io.Reader) (err error) {
 	s.origin = "the site"
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	s.shared, err = gateway.FetchSiteSetup(ctx, cleanToken(token), s.listenAddress("cluster"), s.replace)
+	s.shared, err = gateway.FetchSiteSetup(ctx, cleanToken(token), gateway.Applicant{Name: s.value("name"), Address: s.listenAddress("cluster"), Replace: s.replace})
 	return err
 }
 

@@ -51,7 +51,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 				if results[i] = &restored; phase == 0 {
 					c.note("volume %s is restored", restored.Volume.Name)
 				}
-			case api.ReasonOf(err) == api.ReasonMirrorInUse: // it holds for all volumes
+			case refusesAll(err):
 				refuse(err)
 			case api.ReasonOf(err) == api.ReasonImportUnfinished && phase > 0:
 				skipped[i] = true
@@ -71,7 +71,7 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 	stop()
 	c.warnOfPolicies(done)
 	c.warnOfSchedules(ctx, node, done)
-	if err := context.Cause(ctx); api.ReasonOf(err) == api.ReasonMirrorInUse {
+	if err := context.Cause(ctx); refusesAll(err) {
 		return err
 	} else if err != nil {
 		return ctx.Err()
@@ -90,6 +90,11 @@ func (c *cli) restoreAll(ctx context.Context, node *api.Client, r api.RestoreVol
 		return fmt.Errorf("%d of %d volumes were not restored; retry each with --volume: %s", len(failed), len(requests), list(failed))
 	}
 	return err
+}
+
+// refusesAll reports whether the refusal of one restore holds for all volumes.
+func refusesAll(err error) bool {
+	return api.ReasonOf(err) == api.ReasonMirrorInUse || api.ReasonOf(err) == api.ReasonSocketOnly
 }
 
 // scanBucket lists the volumes to restore, and shows how far the gateway's scan is.

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -50,6 +52,9 @@ func printTrash(w io.Writer, t *api.Trash) {
 
 func printDeletedVolumes(w io.Writer, volumes []api.Volume) {
 	row(w, "NAME", "FORMER NAME", "SIZE", "DELETED", "PURGE AFTER", "HELD BY")
+	slices.SortStableFunc(volumes, func(a, b api.Volume) int {
+		return cmp.Or(cmp.Compare(a.Trash.Name, b.Trash.Name), a.Trash.Deleted.Compare(b.Trash.Deleted))
+	})
 	for _, v := range volumes {
 		row(w, v.Name, v.Trash.Name, size(v.SizeBytes), when(&v.Trash.Deleted), when(&v.Trash.PurgeAt), dash(v.Trash.HeldBy))
 	}

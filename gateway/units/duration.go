@@ -25,7 +25,7 @@ func ParseDuration(s string) (time.Duration, error) {
 		return d, nil
 	}
 	if rest != "" && strings.Trim(rest, "0123456789.") == "" {
-		return 0, fmt.Errorf("invalid duration %q: add a unit, as in %ss or %smin", s, rest, rest)
+		return 0, fmt.Errorf("invalid duration %q: add a unit, as in %[2]ss or %[2]smin, or %[2]sd for days", s, rest)
 	}
 	for total := 0.0; ; {
 		term := durationTerm.FindStringSubmatch(rest)

@@ -57,6 +57,8 @@ type Source interface {
 
 // Publisher writes one node's site records while the site's role is catalog.Publishing.
 type Publisher struct {
+	DeletionDelay time.Duration // to publish; set it before the first call
+
 	source Source
 	keys   *volumelog.KeyRing
 	hot    hotScanner
@@ -302,7 +304,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 
 // Config returns what is published of a catalogue in a bucket.
 func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
-	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home), Whole: state.RequireLevel5("a whole site") == nil}
+	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home), Whole: state.RequireLevel5("a whole site") == nil, DeletionDelay: p.DeletionDelay}
 	if c.Export, c.Secrets = p.source.Export(state); p.keys.Current() == "" {
 		c.Secrets = nil
 	}

@@ -38,8 +38,6 @@ type Record struct {
 	Time time.Time `json:"time"` // of its last change
 	// Publishes is the term in which the site publishes for a standby, or 0.
 	Publishes uint64 `json:"publishes,omitempty"`
-	// DeletionDelay is the configuration key deletion_delay of the node that wrote the record.
-	DeletionDelay time.Duration `json:"deletion_delay_ns,omitempty"`
 	// Setup is written and read only with a master key.
 	Setup *sitesetup.Setup `json:"setup,omitempty"`
 }

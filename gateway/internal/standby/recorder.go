@@ -28,10 +28,9 @@ const (
 
 // RecorderOptions add what a record has beyond the published configuration.
 type RecorderOptions struct {
-	Identity      func() Identity
-	DeletionDelay time.Duration
-	Setup         func() (sitesetup.Setup, error)
-	Event         func(severity, kind string, volume uuid.UUID, text string)
+	Identity func() Identity
+	Setup    func() (sitesetup.Setup, error)
+	Event    func(severity, kind string, volume uuid.UUID, text string)
 }
 
 // Recorder keeps the site's Record current in each bucket that holds its volumes. It acts on the
@@ -187,7 +186,7 @@ var errSetup = errors.New("cannot read the site's shared files")
 
 // build returns the record of a catalogue, without its time, or nil if the bucket has none of its volumes.
 func (r *Recorder) build(state *catalog.State, d Destination) (*Record, error) {
-	record := &Record{Config: *r.p.Config(state, d), Identity: r.opt.Identity(), DeletionDelay: r.opt.DeletionDelay}
+	record := &Record{Config: *r.p.Config(state, d), Identity: r.opt.Identity()}
 	if len(record.Volumes) == 0 {
 		return nil, nil
 	}

@@ -66,6 +66,8 @@ type Config struct {
 	// Removed means that this bucket was a mirror, and is no longer updated.
 	Removed bool     `json:"removed,omitempty"`
 	Mirrors []string `json:"mirrors,omitempty"` // the names of the site's mirrors of these volumes
+	// DeletionDelay is the configuration key deletion_delay of the node that publishes.
+	DeletionDelay time.Duration `json:"deletion_delay_ns,omitempty"`
 
 	// Whole means that the site is at format level 5. Only then does it publish the following fields,
 	// and its volumes' protection and receipts.

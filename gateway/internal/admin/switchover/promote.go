@@ -43,7 +43,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if r.Rebuild != nil && resumed && role.Rebuild == uuid.Nil {
 		return out, errUnfinished(role)
 	} else if r.Rebuild != nil && !resumed {
-		if role, err = a.beginRebuild(ctx, role, *r.Rebuild, r.Force); err != nil {
+		if role, err = a.beginRebuild(ctx, role, *r.Rebuild, r.Force, &out); err != nil {
 			return out, fmt.Errorf("nothing was rebuilt: %w", err)
 		} else if role.Rebuild == uuid.Nil {
 			out.Warnings = append(out.Warnings, "the bucket's record is that of this site, so there is nothing to rebuild")
@@ -105,6 +105,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	for _, text := range UnknownVolumes(ctx, bucket, site, new(a.opt.Catalog.State())) {
 		out.Warnings = append(out.Warnings, text)
 		a.opt.Events.Emit("warning", "volume_left_out", uuid.Nil, text)
+	}
+	if text := a.shorterDelay(&site.Config); text != "" {
+		out.Warnings = append(out.Warnings, text+": set it on every node, and restart them")
 	}
 	if text := site.LacksTokens(); text != "" && role.Home == "" {
 		out.Warnings = append(out.Warnings, text)

@@ -52,7 +52,7 @@ func FindRecord(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRi
 
 // beginRebuild makes the checks that a repeated rebuild skips, and commits the role. It leaves the role
 // as it is if the record is this site's own.
-func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.RebuildSite, force bool) (catalog.Standby, error) {
+func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.RebuildSite, force bool, out *api.Promoted) (catalog.Standby, error) {
 	state := a.opt.Catalog.State()
 	if err := rules.Require(&state, rules.Rebuild); err != nil {
 		return was, err
@@ -78,7 +78,13 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 	case len(a.held(record.AsSite())) > 0 && a.checkHeld(ctx, record.AsSite(), url) != nil:
 		return was, rules.Conflict(`this site lists outdated or unavailable copies of that site's volumes: remove them with "isergate volume delete --lost", or use a new data directory`)
 	}
+	if text := a.otherAuthority(record); text != "" {
+		out.Warnings = append(out.Warnings, text)
+	}
 	if !force {
+		if text := cmp.Or(a.shorterDelay(&record.Config), a.otherAuthority(record)); text != "" {
+			return was, rules.Conflict(`%s: stop the node, move its configuration's directory aside, and run "isergate init --bucket URL --key-file FILE"; or add --force`, text)
+		}
 		if err := checkStopped(ctx, b, record); err != nil {
 			return was, err
 		}

@@ -71,7 +71,8 @@ type Service struct {
 func (a *Service) Init(o Options) {
 	a.opt = o
 	a.publisher = standby.NewPublisher(standbySource{a}, a.opt.Keys)
-	a.recorder = a.publisher.NewRecorder(standby.RecorderOptions{Identity: o.Identity, Setup: o.Setup, DeletionDelay: o.Config.DeletionDelay, Event: o.Events.Emit})
+	a.publisher.DeletionDelay = o.Config.DeletionDelay
+	a.recorder = a.publisher.NewRecorder(standby.RecorderOptions{Identity: o.Identity, Setup: o.Setup, Event: o.Events.Emit})
 	a.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
 		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger, Polled: a.followRevocations,
