@@ -33,6 +33,7 @@ func TestOldDataStaysLocked(t *testing.T) {
 		noError(t, errorOf(p.a.client().CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "old"})))
 		noError(t, errorOf(p.a.client().CollectVolume(ctx, "v", api.CollectVolume{Wait: true})))
 		p.furnish(far)
+		noError(t, p.a.client().DeleteSchedule(ctx, "auto")) // its snapshots would renew the checkpoints
 		p.disk.session.close()
 		pass := func(d time.Duration) {
 			if !testtier.Long.On() {
