@@ -32,11 +32,13 @@ func TestRefusalsAreAudited(t *testing.T) {
 	callRemote(n, viewer, "DELETE", "/v1/volumes/db", api.DeleteVolume{Purge: true})
 	callRemote(n, viewer, "GET", "/v1/restore?from=s3://id:hidden@bucket", nil)
 	callRemote(n, scoped, "GET", "/v1/volumes/db/image", nil)
+	callRemote(n, scoped, "GET", "/v1/volumes/db", nil) // with which the command line begins a deletion
 	callRemote(n, "wrong", "GET", "/v1/volumes", nil)
 	for _, want := range []api.AuditEntry{
 		{Principal: "viewer", Path: "/v1/volumes/db", Request: `{"purge":true}`, Outcome: "forbidden"},
 		{Principal: "viewer", Path: "/v1/restore", Outcome: "forbidden"},
 		{Principal: "k-driver", Path: "/v1/volumes/db/image", Outcome: "out_of_scope"},
+		{Principal: "k-driver", Path: "/v1/volumes/db", Outcome: "out_of_scope"},
 		{Principal: api.UnknownCaller, Path: "/v1/volumes", Outcome: "denied"},
 	} {
 		auditHas(t, n, func(e api.AuditEntry) bool {

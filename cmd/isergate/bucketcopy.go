@@ -50,9 +50,16 @@ volumes includes the site's record, for "isergate recovery rebuild".
 					fmt.Fprintf(w, "Copied %s.\n", units.Count(result.SiteRecords, "site record"))
 				}
 			})
+			if len(result.Volumes) == 0 && len(volumes) > 0 {
+				c.warn("the selected volumes are purged, so the copy has only the record of that; for their data, use --at with an earlier time and an empty destination")
+			}
+			next := `check the source with "isergate bucket inspect --verify", and repeat the copy`
+			if !job.At.IsZero() {
+				next = `find an earlier time with "isergate bucket inspect --at", and copy that to an empty destination`
+			}
 			for _, v := range result.Volumes {
 				if v.Error != "" {
-					err = errors.Join(err, fmt.Errorf("volume %s (%s) is incomplete: %s: check the source with \"isergate bucket inspect --verify\", and repeat the copy", dash(v.Name), v.UUID, v.Error))
+					err = errors.Join(err, fmt.Errorf("volume %s (%s) is incomplete: %s: %s", dash(v.Name), v.UUID, v.Error, next))
 				} else if v.Obstacle != "" {
 					c.warn("volume %s (%s) was copied, but cannot be restored: %s", v.Name, v.UUID, v.Obstacle)
 				} else if v.LeftOut > 0 {

@@ -206,6 +206,11 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 		}
 		before, _ := node.Volume(ctx, name) // the export reports a failure
 		if err := c.exportImage(ctx, node, name, path); err != nil {
+			if errors.Is(err, diskimage.ErrInterrupted) {
+				if _, why := node.WhoAmI(ctx); api.CodeOf(why) == api.CodeDenied {
+					err = fmt.Errorf("%w: the token has been revoked, or has expired", err)
+				}
+			}
 			return fmt.Errorf("export failed: %w", err)
 		}
 		if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {

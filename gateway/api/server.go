@@ -145,7 +145,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 	}
 	stopped := accessEnded() && err != nil
 	peerChunk := o.Audit == nil && e.serve != nil && e.is(betweenNodes) // those would flood the log
-	if e.audited() && !peerChunk {
+	if e.audited() && !peerChunk || ReasonOf(err) == ReasonOutOfScope {
 		entry := o.entry(e, c, err)
 		if entry.AlreadyAbsent = alreadyAbsent; stopped {
 			entry.Outcome = outcomeAccessEnded

@@ -14,13 +14,14 @@ type Deferred struct {
 	Copy bool `json:"copy,omitempty"`
 }
 
-// Spared exempts the snapshots that existed when a token created or changed their schedule.
+// Spared exempts the snapshots that existed when a token created or changed their schedule. Its times
+// are Unix seconds.
 type Spared struct {
-	Before time.Time `json:"before"` // the time of the change
-	Until  time.Time `json:"until"`
+	Changed int64 `json:"changed"`
+	Until   int64 `json:"until"`
 }
 
 // Includes reports whether a snapshot that was taken at the given time must not expire now.
 func (s Spared) Includes(taken, now time.Time) bool {
-	return now.Before(s.Until) && !taken.After(s.Before)
+	return now.Unix() <= s.Until && taken.Unix() <= s.Changed
 }

@@ -181,7 +181,7 @@ func (s *State) Unschedule(volume uuid.UUID) {
 // A cluster keeps each schedule in a setting.
 var scheduleList = settingList[Schedule, string]{
 	prefix: "snapshot-schedule/", key: func(x *Schedule) string { return x.Name },
-	equal: func(a, b *Schedule) bool { return a.Equal(*b) },
+	equal: func(a, b *Schedule) bool { return a.Equal(*b) && a.Spared == b.Spared },
 	resolve: func(s *meta.State, x *Schedule) bool {
 		x.Volumes = slices.DeleteFunc(x.Volumes, func(id uuid.UUID) bool { return s.Volume(id) == nil })
 		return len(x.Volumes) > 0 || x.Select != nil

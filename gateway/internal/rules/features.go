@@ -52,10 +52,11 @@ var (
 	RecoveryRecords = Feature{"stored recovery checks", level5}
 	Receipts        = Feature{"receipts", level5}
 
-	Rebuild    = Feature{"a rebuild", (*catalog.State).RequireLevel6}
-	MirrorRate = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
-	HostNames  = Feature{"host names", (*catalog.State).RequireLevel6}
-	Revert     = Feature{"reverting a volume", (*catalog.State).RequireLevel6}
+	Rebuild       = Feature{"a rebuild", (*catalog.State).RequireLevel6}
+	MirrorRate    = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
+	DeletionDelay = Feature{"a change that deletion_delay postpones", (*catalog.State).RequireLevel6}
+	HostNames     = Feature{"host names", (*catalog.State).RequireLevel6}
+	Revert        = Feature{"reverting a volume", (*catalog.State).RequireLevel6}
 
 	ACLRevisions = Feature{"revisions of ACL entries", (*catalog.State).RequireLevel6}
 	ScopeLimits  = Feature{"--max-volumes and --max-hosts", (*catalog.State).RequireLevel6}

@@ -208,7 +208,7 @@ func (v *Volume) Rename(ctx context.Context, name string) error {
 		if s.Volume(name) != nil {
 			return errNameTaken(name)
 		}
-		return rules.KeepSchedules(ctx, s, s.VolumeByID(v.ID), func() error {
+		return KeepSchedules(ctx, s, s.VolumeByID(v.ID), func() error {
 			return v.edit(func(entry *catalog.Volume) { entry.Name = name })(s)
 		})
 	}); err != nil {

@@ -28,7 +28,7 @@ func (v *Volume) ChangeSnapshot(ctx context.Context, name string, r api.ChangeSn
 			return v.errDeleted()
 		}
 		if r.Retain != nil && !*r.Retain && state.SnapshotInfo(s.ID).Guarded {
-			if err := rules.KeepGuard(ctx, "release snapshot %s@%s, which an administrator has retained", v.Name(), s.Name); err != nil {
+			if err := KeepGuard(ctx, "release snapshot %s@%s, which an administrator has retained", v.Name(), s.Name); err != nil {
 				return err
 			}
 		}

@@ -67,7 +67,7 @@ func (v *Volume) DeleteSnapshot(ctx context.Context, name string) error {
 func (v *Volume) DeleteSnapshotOnRequest(ctx context.Context, name string) error {
 	return v.deleteSnapshot(ctx, name, func(state *catalog.State, s cache.Snapshot) (err error) {
 		if s.Schedule != "" || state.SnapshotInfo(s.ID).Guarded {
-			err = rules.KeepGuard(ctx, "delete snapshot %s@%s, which an administrator has scheduled or retained", v.Name(), s.Name)
+			err = KeepGuard(ctx, "delete snapshot %s@%s, which an administrator has scheduled or retained", v.Name(), s.Name)
 		}
 		if err != nil {
 			return err

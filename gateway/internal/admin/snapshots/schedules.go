@@ -236,8 +236,8 @@ func spare(ctx context.Context, s *catalog.State, x *catalog.Schedule) error {
 		x.Spared = has.Spared
 		return nil
 	}
-	now := time.Now().UTC()
-	x.Spared = catalog.Spared{Before: now, Until: now.Add(delay)}
+	now := time.Now()
+	x.Spared = catalog.Spared{Changed: now.Unix(), Until: now.Add(delay).Unix()}
 	return rules.Require(s, rules.DeletionDelay)
 }
 

@@ -34,12 +34,12 @@ func FindRecord(ctx context.Context, b objectstore.Bucket, keys *volumelog.KeyRi
 	case errors.Is(err, standby.ErrNoRecord) && site != "":
 		return nil, rules.NotFound("%s holds no record of site %.40q: leave out --site to list the sites", url, site)
 	case errors.Is(err, standby.ErrNoRecord):
-		return nil, rules.NotFound(`%s holds no site record: check the URL and its prefix. `+
+		return nil, rules.NotFound(`%s holds no site record: check the URL and its prefix, and that any "bucket copy" to it has finished. `+
 			`For a site below format level 6, or a copy of only some volumes, use "isergate volume restore --all"`, url)
 	case errors.Is(err, volumelog.ErrKeyMissing):
 		return nil, rules.Conflict("cannot open the site's record: %w", err).Because(api.ReasonKeyMissing)
 	case errors.Is(err, objectstore.ErrCorrupt):
-		return nil, rules.Conflict(`the site's record is damaged: %w; use a mirror, or "isergate volume restore --all"`, err)
+		return nil, rules.Conflict(`the site's record is damaged: %w; use a mirror, an earlier state of a versioned bucket ("isergate bucket copy --at"), or "isergate volume restore --all"`, err)
 	case errors.As(err, new(standby.AmbiguousError)):
 		return nil, rules.Conflict("%w", err)
 	case err != nil:

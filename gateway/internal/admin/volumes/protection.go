@@ -65,9 +65,9 @@ func (a *Service) checkHistoryProtection(v *volume.Volume, keep time.Duration) e
 	return rules.Allow(state.VolumeByID(v.ID), rules.ShortenHistory)
 }
 
-// keepSettings applies rules.KeepGuard to a change of a protected volume's policy or limits.
+// keepSettings applies volume.KeepGuard to a change of a protected volume's policy or limits.
 func (a *Service) keepSettings(ctx context.Context, v *volume.Volume, p settings.Patch) error {
-	refusal := rules.KeepGuard(ctx, "change the durability or the limits of the protected volume %s", v.Name())
+	refusal := volume.KeepGuard(ctx, "change the durability or the limits of the protected volume %s", v.Name())
 	if refusal == nil {
 		return nil
 	}

@@ -251,7 +251,7 @@ func (a *Service) ChangeLabels(ctx context.Context, name string, r api.ChangeLab
 		if err != nil {
 			return err
 		}
-		return rules.KeepSchedules(ctx, s, entry, func() (err error) {
+		return volume.KeepSchedules(ctx, s, entry, func() (err error) {
 			labels, err = rules.ChangeLabels(s, entry.ID, r)
 			return err
 		})

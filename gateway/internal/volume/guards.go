@@ -1,4 +1,4 @@
-package rules
+package volume
 
 import (
 	"context"
@@ -6,9 +6,6 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 )
-
-// DeletionDelay is the feature of postponing a token's change.
-var DeletionDelay = Feature{"a change that deletion_delay postpones", (*catalog.State).RequireLevel6}
 
 // KeepGuard refuses an action that lifts an administrator's guard, if the caller has a scope and is
 // under a deletion delay.
