@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/internal/sitesetup"
 )
 
-const testDelay = 10 * time.Minute
+const testDelay = 2 * time.Minute
 
 // delayedSite has a deletion delay, and a volume v that holds 'a' and is not mapped.
 type delayedSite struct {
@@ -110,9 +110,9 @@ func TestTokensPurgeWaitsForTheDelay(t *testing.T) {
 		s.call(s.admin, path, api.DeleteVolume{Lost: true}, api.ReasonSocketOnly)
 		s.call(s.admin, path, api.DeleteVolume{PurgeAfterSeconds: new(1.0)}, "")
 		s.call(s.admin, path, api.DeleteVolume{Purge: true, Lost: true}, "")
-		time.Sleep(testDelay - time.Minute)
+		time.Sleep(testDelay - 10*time.Second)
 		s.wantTrash("v")
-		time.Sleep(2 * time.Minute)
+		time.Sleep(30 * time.Second)
 		s.wantTrash()
 		if left, err := s.socket.Restorable(s.t.Context(), s.options.bucket.url); api.CodeOf(err) != api.CodeNotFound {
 			s.t.Fatalf("the bucket still has %+v: %v", left, err)
@@ -222,26 +222,26 @@ func TestTokenShortensAHistoryAfterTheDelay(t *testing.T) {
 		wantAfter(0, 3600, false)
 		shorten(0)
 		noError(s.t, errorOf(s.socket.ProtectVolume(s.t.Context(), "v")))
-		wantAfter(testDelay+time.Minute, 3600, false)
+		wantAfter(testDelay+10*time.Second, 3600, false)
 	})
 }
 
 func TestTokensScheduleSparesEarlierSnapshots(t *testing.T) {
 	onDelayedSites(t, func(s *delayedSite) {
-		spec := api.ScheduleSpec{Name: "often", Volumes: []string{"v"}, EverySeconds: 60, Keep: 5}
+		spec := api.ScheduleSpec{Name: "often", Volumes: []string{"v"}, EverySeconds: 15, Keep: 5}
 		noError(s.t, errorOf(s.socket.CreateSchedule(s.t.Context(), api.CreateSchedule{ScheduleSpec: spec})))
-		time.Sleep(150 * time.Second)
+		time.Sleep(35 * time.Second)
 		had := s.volume("v").Snapshots.Count
 		spec.Keep = 1
 		s.call(s.admin, "DELETE /v1/schedules/often", nil, "")
 		s.call(s.admin, "POST /v1/schedules", api.CreateSchedule{ScheduleSpec: spec}, "")
 		s.restart()
-		time.Sleep(testDelay - 2*time.Minute)
+		time.Sleep(testDelay - time.Minute)
 		s.call(s.admin, "POST /v1/schedules", api.CreateSchedule{ScheduleSpec: spec, Replace: true}, "")
 		if now := s.volume("v").Snapshots.Count; had < 3 || now <= had {
 			s.t.Fatalf("%d snapshots are left of %d and a new one", now, had)
 		}
-		time.Sleep(4 * time.Minute)
+		time.Sleep(70 * time.Second)
 		if now := s.volume("v").Snapshots.Count; now > 2 {
 			s.t.Fatalf("%d snapshots are left after the delay", now)
 		}
@@ -257,7 +257,7 @@ func TestScopedTokenKeepsAnAdministratorsGuards(t *testing.T) {
 		noError(s.t, errorOf(s.socket.ProtectVolume(ctx, "v")))
 		selection := &api.VolumeSelection{Labels: []string{"tier=gold"}}
 		noError(s.t, errorOf(s.socket.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: api.ScheduleSpec{Name: "daily", Select: selection, KeepDaily: 7}})))
-		time.Sleep(time.Minute)
+		time.Sleep(10 * time.Second)
 		scheduled := s.volume("v").Snapshots.Latest
 		s.call(s.admin, "POST /v1/volumes/v/snapshots", api.CreateSnapshot{Name: "legal", Retain: true}, "")
 		s.call(team, "POST /v1/volumes/v/snapshots", api.CreateSnapshot{Name: "own", Retain: true}, "")
@@ -290,7 +290,7 @@ func TestDelayIsTheFloorOfAMirrorsDelay(t *testing.T) {
 		}
 		noError(s.t, s.socket.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
 		for _, want := range []int{1, 0} {
-			time.Sleep(testDelay - time.Minute)
+			time.Sleep(testDelay - 10*time.Second)
 			if left, err := s.socket.Restorable(ctx, far.url); err != nil && api.CodeOf(err) != api.CodeNotFound || len(left) != want {
 				s.t.Fatalf("the mirror has %+v (%v), want %d", left, err, want)
 			}
@@ -308,7 +308,7 @@ func TestTokenCannotGetAroundTheDelay(t *testing.T) {
 			s.call(s.admin, request, nil, api.ReasonSocketOnly)
 		}
 		noError(s.t, errorOf(s.socket.PublishSite(ctx, api.PublishSite{})))
-		time.Sleep(time.Minute)
+		time.Sleep(15 * time.Second)
 
 		// This site has the bucket, but not the configuration key.
 		other, url := w.newSite("b", siteOptions{bucket: s.options.bucket}), s.options.bucket.url
@@ -318,7 +318,7 @@ func TestTokenCannotGetAroundTheDelay(t *testing.T) {
 		n.wantReply(token, "POST /v1/standby/follow", api.FollowSite{URL: url}, "")
 		n.wantReply(token, "POST /v1/standby/promote", api.PromoteSite{Force: true}, api.ReasonSocketOnly)
 		p, err := n.client.PromoteSite(ctx, api.PromoteSite{Force: true})
-		if err != nil || !strings.Contains(strings.Join(p.Warnings, "\n"), "deletion_delay: 10m") {
+		if err != nil || !strings.Contains(strings.Join(p.Warnings, "\n"), "deletion_delay: 2m") {
 			s.t.Errorf("%q, %v", p.Warnings, err)
 		}
 	})
@@ -326,7 +326,7 @@ func TestTokenCannotGetAroundTheDelay(t *testing.T) {
 
 // A node that was set up without the site's record would replace that record with its own settings.
 func TestRebuildRefusesANodeWithoutTheSitesGuards(t *testing.T) {
-	for lacking, refusal := range map[string]string{"delay": "deletion_delay: 10m", "authority": "certificate authority", "nothing": ""} {
+	for lacking, refusal := range map[string]string{"delay": "deletion_delay: 2m", "authority": "certificate authority", "nothing": ""} {
 		runWorld(t, 1, func(w *simWorld) {
 			t, bucket, file := w.t, w.newBucket("first"), w.t.TempDir()+"/authority.key"
 			authority, err := sitesetup.NewAuthority(time.Now())

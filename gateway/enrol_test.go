@@ -189,8 +189,11 @@ func TestTokenHandsOutKeysOnce(t *testing.T) {
 		wantRefusal(t, errorOf(fetch(token(api.NewToken{}), "")), "does not hand out keys")
 		wantRefusal(t, errorOf(fetch(once[:len(once)/2], "")), "truncated")
 
-		late := token(api.NewToken{Keys: true})
-		time.Sleep(11 * time.Minute)
+		if usual, err := n.client.NewToken(ctx, api.NewToken{Keys: true}); err != nil || time.Until(usual.Expires) > 10*time.Minute {
+			t.Errorf("the token lasts until %s: %v", usual.Expires, err)
+		}
+		late := token(api.NewToken{Keys: true, ValidSeconds: 10})
+		time.Sleep(11 * time.Second)
 		wantRefusal(t, errorOf(fetch(late, "")), "expired")
 		wantRefusal(t, errorOf(n.client.NewToken(ctx, api.NewToken{Keys: true, Reusable: true})), "works once")
 		wantRefusal(t, errorOf(n.client.NewToken(ctx, api.NewToken{Keys: true, ValidSeconds: 7200})), "1 hour")
