@@ -180,6 +180,10 @@ var problemCases = []struct {
 		use("file://" + nodes[2].dir + "/other")
 		return nodes[0], func() { use(nodes[0].bucket()) }
 	}},
+	{code: api.ProblemSettingsDiffer, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		return nodes[0], throttle(nodes[2])
+	}},
 	{code: api.ProblemTooFewCopies, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()
 		var drained api.Status
