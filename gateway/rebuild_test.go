@@ -129,7 +129,7 @@ func TestRebuildBringsTheWholeSite(t *testing.T) {
 }
 
 func TestRebuildSurvivesInterruptions(t *testing.T) {
-	for request, done := int64(1), false; !done; request += 7 {
+	for request, done := int64(1), false; !done && !t.Failed(); request += 7 {
 		runLoneSite(t, sharedKey, func(t *testing.T, p *sitePair) {
 			check := p.furnish(p.newBucket("far"))
 			p.a.crash()

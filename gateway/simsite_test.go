@@ -44,6 +44,7 @@ type simWorld struct {
 
 // runWorld runs a test in a new world. It seeds the whole process, so t must not be parallel.
 func runWorld(t *testing.T, seed uint64, test func(w *simWorld)) {
+	testtier.SlowUnderRace(t) // a skip inside the bubble would not end the caller
 	replay.Seed(t, seed)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // faster, and repeats a seed more closely
 	emptyPools()
