@@ -331,8 +331,10 @@ func TestLostMapPartIsAnError(t *testing.T) {
 			succeed(t, v.readBlock(partSpan))
 
 			v.writeBlock(blockBytes)
-			_, err = v.CreateSnapshot(t.Context(), "dropped", SnapshotOptions{})
-			succeed(t, err)
+			// The uploader may drop the snapshot before the call has read it back.
+			if _, err := v.CreateSnapshot(t.Context(), "dropped", SnapshotOptions{}); !errors.Is(err, volumelog.ErrNoSnapshot) {
+				succeed(t, err)
+			}
 			v.scatter(1) // uploads go on
 			if err := v.home.WriteCheckpoint(t.Context()); !errors.Is(err, ErrUnreadable) || len(v.Snapshots()) > 0 {
 				t.Fatalf("a map was stored without the part: %v, %v", err, v.Snapshots())
