@@ -120,8 +120,8 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 	return out, nil
 }
 
-// selectAt is selectVolumes, except that a copy of all volumes of the past goes on without those
-// whose first copy was unfinished: waiting would not finish them.
+// selectAt returns the volumes to copy. A full copy with At skips unfinished copies in the source,
+// because a past state cannot change.
 func (c *BucketCopy) selectAt(ctx context.Context, from objectstore.Bucket, named []string) (ids, unfinished []uuid.UUID, err error) {
 	if !c.At.IsZero() && len(named) == 0 {
 		if unfinished, err = volumelog.IncompleteCopies(ctx, from); err == nil {

@@ -57,8 +57,8 @@ func isLoopback(address string) bool {
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
-// bucketAccess are the files that whoever reads the site's record has already. Old copies of them could
-// only override the current ones.
+// bucketAccess lists the files needed to read the site's record. The record omits them, so that it
+// cannot replace current keys with old ones.
 var bucketAccess = []string{sitesetup.MasterKey, sitesetup.Credentials, sitesetup.Environment}
 
 func (n *Node) recordedSetup() (sitesetup.Setup, error) { return n.sharedSetup(bucketAccess...) }
