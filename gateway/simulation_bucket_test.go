@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -147,7 +148,7 @@ func (s *simulation) tryRestore(v *modelVolume, from *modelBucket) (r trialResto
 		blocks = trialMap{}
 		return nil
 	}}
-	_, state, err := volumelog.RestoreWith(ctx, b, id, volumelog.NewIdentity(id), replay, volumelog.RestoreOptions{CheckData: true})
+	_, state, err := volumelog.RestoreWith(ctx, b, id, volumelog.NewIdentity(id), replay, volumelog.RestoreOptions{CheckData: true, AllowLoss: s.lostPin(v, from)})
 	if err != nil {
 		return trialRestore{err: err}
 	}
@@ -188,6 +189,18 @@ func (s *simulation) readStamp(b objectstore.Bucket, keys *volumelog.Keys, id uu
 		return 0, fmt.Errorf("object %s was thinned, and lacks a live block", at.Position())
 	}
 	return stampOf(payloads[0][off:]), nil
+}
+
+// lostPin reports whether a purged clone was restored in a mirror while the release of its pin was on
+// the way there. Format level 4 has no record that could keep the pin. The clone must still restore
+// whole, but needs --allow-loss.
+func (s *simulation) lostPin(v *modelVolume, b *modelBucket) bool {
+	purgedElsewhere := func(c *modelCopy) bool { return c.bucket != b && (c.purging || c.expired(time.Now())) }
+	if s.firstLevel != 4 || v.in(b).owner == nil || !slices.ContainsFunc(v.copies, purgedElsewhere) {
+		return false
+	}
+	ancestors, _ := (&volumelog.Pair{To: b.shared.raw()}).Unpinned(s.t.Context(), uuid.MustParse(v.id))
+	return len(ancestors) > 0
 }
 
 // hasAcceptedLoss reports whether an operator's acceptance of a loss has reached a bucket. A mirror

@@ -203,7 +203,7 @@ func (s *simulation) rebuild() {
 		}
 		t.perform("restoreVolume", func(t simTurn) {
 			b := oneOf(s, owing...)
-			if err := t.restore(v, b, api.RestoreVolume{}); err != nil {
+			if err := t.restore(v, b, api.RestoreVolume{AllowLoss: s.lostPin(v, b)}); err != nil {
 				s.failf("an empty gateway cannot restore %s from %s: %v", v.name, b.name, err)
 			}
 		})

@@ -17,8 +17,9 @@ func (t simTurn) checkRecoveryAgain(repeats int) {
 		t.tracef("  from %s: %s %s", b.name, check.Result, check.Detail)
 		t.counts["recovery checks: "+check.Result]++
 		foreign := check.Mirror != "" && c.takenOverIn(b)
+		explained := foreign || t.lostPin(c.modelVolume, b)
 		switch {
-		case check.Result == api.RecoveryFailed && !c.mayFail() && !c.in(b).damaged && !c.mayBePurged(b) && !foreign:
+		case check.Result == api.RecoveryFailed && !c.mayFail() && !c.in(b).damaged && !c.mayBePurged(b) && !explained:
 			t.failf("the recovery check of healthy %s has failed in bucket %s: %s", c, b.name, check.Detail)
 		case check.Result == api.RecoveryProved && !c.lossAccepted && !c.mayBePurged(b):
 			if r := t.checkStored(c.modelVolume, b); r.err != nil && repeats > 0 && len(c.in(b).survivors) > 0 {

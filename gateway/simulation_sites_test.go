@@ -68,6 +68,7 @@ func (s *simulation) build() {
 		s.masterKeys = []volumelog.MasterKey{{1}}
 	}
 	level, grace, clustered := oneOf(s, 4, 5, 6), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
+	s.firstLevel = level
 	s.tracef("format level %d, %d master keys, gc.grace %s", level, len(s.masterKeys), grace)
 	for i, name := range []string{"a", "b", "c"} {
 		b := either(i == 0, s.buckets[0], oneOf(s, s.buckets[:]...))

@@ -50,6 +50,7 @@ type simulation struct {
 	volumes    []*modelVolume
 	sessions   []*modelSession
 	masterKeys []volumelog.MasterKey // the current one first
+	firstLevel int                   // the format level at which the sites began
 	export     *api.Export
 
 	// Operators tend to go on with the same site and volume.
