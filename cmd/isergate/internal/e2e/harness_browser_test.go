@@ -50,10 +50,16 @@ func startScript(t testing.TB, name string) *script {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	cmd := exec.CommandContext(ctx, "node", bundle, markup)
-	cmd.Dir, cmd.Stderr = dashboardSource, os.Stderr
+	var stderr strings.Builder
+	cmd.Dir, cmd.Stderr = dashboardSource, &stderr
 	in, _ := cmd.StdinPipe()
 	out, _ := cmd.StdoutPipe()
-	s := &script{t, in, bufio.NewScanner(out), sync.OnceValue(cmd.Wait)}
+	s := &script{t, in, bufio.NewScanner(out), sync.OnceValue(func() error {
+		if err := cmd.Wait(); err != nil {
+			return fmt.Errorf("%w: %s", err, &stderr)
+		}
+		return nil
+	})}
 	t.Cleanup(func() {
 		_ = in.Close() // the script then closes its browser and exits
 		_ = s.wait()
@@ -69,8 +75,10 @@ func startScript(t testing.TB, name string) *script {
 // serve answers each request of the script with the first line of a reply, until the script exits.
 func (s *script) serve(answer func(verb, arg string) string) {
 	s.t.Helper()
+	var requests []string
+	defer func() { s.t.Logf("the script's requests:\n%s", strings.Join(requests, "\n")) }() // after the error, for CI's summary
 	for s.out.Scan() {
-		s.t.Log(s.out.Text())
+		requests = append(requests, s.out.Text())
 		verb, arg, _ := strings.Cut(s.out.Text(), " ")
 		reply, _, _ := strings.Cut(answer(verb, arg), "\n")
 		fmt.Fprintln(s.in, reply)

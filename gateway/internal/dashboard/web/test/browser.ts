@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { execSync } from "node:child_process";
 import { createInterface } from "node:readline";
 import axeCore from "axe-core";
-import { chromium } from "playwright-core";
+import { chromium, type Request } from "playwright-core";
 
 declare const axe: typeof axeCore;
 
@@ -40,13 +40,30 @@ export const phone = { width: 390, height: 800 };
 export const page = await browser.newPage({ viewport: desktop });
 const findings: string[] = [];
 let expectedError: RegExp | undefined;
-/** Chromium logs every failed request. Only those that match may appear from now on. */
+/** Requests that begin or end from now on may fail with an error that matches. */
 export const expectErrors = (pattern?: RegExp) => (expectedError = pattern);
 page.setDefaultTimeout(90_000);
 page.on("pageerror", (error) => findings.push(String(error)));
 page.on("console", (m) => {
-  if (m.type() === "error" && !expectedError?.test(m.text()))
-    findings.push(`${m.text()} ${m.location().url}`);
+  if (m.type() === "error" && !m.text().startsWith("Failed to load resource")) findings.push(m.text());
+});
+
+// A poll or stream can overlap any deletion, logout or restart, at a time that no script controls.
+const overlap = /status of (401|404|502|503)|net::ERR_/;
+const served = new Set<string>();
+const expectedAtStart = new WeakMap<Request, RegExp | undefined>();
+const nameOf = (request: Request) => `${request.method()} ${request.url()}`;
+
+function requestFailed(request: Request, error: string) {
+  const isPoll = request.method() === "GET" && served.has(nameOf(request));
+  const excuses = [/ERR_ABORTED/, expectedAtStart.get(request), expectedError, isPoll ? overlap : undefined];
+  if (!excuses.some((pattern) => pattern?.test(error))) findings.push(`${nameOf(request)}: ${error}`);
+}
+page.on("request", (request) => expectedAtStart.set(request, expectedError));
+page.on("requestfailed", (request) => requestFailed(request, request.failure()?.errorText ?? ""));
+page.on("response", (response) => {
+  if (response.status() < 400) served.add(nameOf(response.request()));
+  else requestFailed(response.request(), `status of ${response.status()}`);
 });
 
 export const find = (selector: string, hasText: string | RegExp) =>
@@ -159,14 +176,14 @@ export async function actOn(row: string, button: string, fields: Record<string, 
   await submit();
 }
 
-/** Runs the steps in order and exits. Console errors and the findings of inspect are failures. */
+/** Runs the steps in order and exits. Console errors, failed requests and the findings of inspect are failures. */
 export async function run(steps: (() => Promise<void>)[], errors?: RegExp) {
   expectErrors(errors);
   try {
     for (const step of steps) await step();
     assert.deepEqual(findings, []);
   } catch (error) {
-    console.error(error, findings, (await page.innerText("body")).slice(0, 6000));
+    console.error(JSON.stringify(findings), error, (await page.innerText("body")).slice(0, 6000));
     process.exitCode = 1;
   }
   await browser.close();

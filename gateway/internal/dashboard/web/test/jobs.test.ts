@@ -385,7 +385,7 @@ async function createCluster() {
   await page.goto(await ask("proxied-link"));
   await see(".verdict");
   await visit("nodes");
-  expectErrors(/net::ERR_|status of (401|502)/); // the gateway restarts
+  expectErrors(/net::ERR_|status of (401|502|503)/); // the gateway restarts
   await act("Create cluster");
   assert.equal(await ask("await-member"), "member");
 }
