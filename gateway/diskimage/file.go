@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"github.com/isergate/isergate/cache/vfs"
@@ -77,20 +78,25 @@ func (f *File) Close() error { return f.opener.close() }
 // WriteFile writes a sparse raw image. It replaces path only once the image is complete and synced,
 // and fails with ErrInUse if a guest has that file open.
 func WriteFile(ctx context.Context, path string, s Source) error {
-	return replaceImage(path, s.Size(), func(f sparseFile) error { return writeNonZero(ctx, f, s) })
+	return replaceImage(path, s.Size(), func(f imageFile) error { return writeNonZero(ctx, f, s) })
 }
 
-func replaceImage(path string, size int64, fill func(sparseFile) error) error {
+func replaceImage(path string, size int64, fill func(imageFile) error) error {
 	if err := checkReplaceable(path); err != nil {
 		return err
 	}
-	var created bool
-	err := vfs.Replace(vfs.OS(), path, ".partial-"+rand.Text()[:12], 0o600, func(f vfs.File) error {
+	created, suffix := false, ".partial-"+rand.Text()[:12]
+	err := vfs.Replace(vfs.OS(), path, suffix, 0o600, func(f vfs.File) error {
 		created = true
 		if err := f.Truncate(size); err != nil { // fail early if the file system has a lower limit
 			return err
 		}
-		if err := fill(f); err != nil {
+		written, err := os.Open(path + suffix) // f is only for writing
+		if err != nil {
+			return err
+		}
+		defer written.Close()
+		if err := fill(imageFile{f, written}); err != nil {
 			return err
 		}
 		return checkReplaceable(path) // a guest may have started meanwhile
@@ -106,6 +112,12 @@ type sparseFile interface {
 	Truncate(size int64) error
 }
 
+// imageFile is a new image that is not complete yet.
+type imageFile struct {
+	sparseFile
+	io.ReaderAt
+}
+
 // writeNonZero copies a disk to an empty file, and leaves holes for its zeros.
 func writeNonZero(ctx context.Context, f sparseFile, s Source) error {
 	err := Each(ctx, s, func(c Chunk) error { return c.writeTo(f) })
@@ -115,7 +127,7 @@ func writeNonZero(ctx context.Context, f sparseFile, s Source) error {
 	return f.Truncate(s.Size())
 }
 
-func (c Chunk) writeTo(f sparseFile) error {
+func (c Chunk) writeTo(f io.WriterAt) error {
 	for part := range c.NonZero(Alignment) {
 		if _, err := f.WriteAt(part.Data, part.Offset); err != nil {
 			return err

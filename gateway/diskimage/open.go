@@ -7,7 +7,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -163,9 +162,10 @@ func (o *opener) fromFile(ctx context.Context, in *input) (Source, error) {
 
 // link is an image's reference to its backing file.
 type link struct {
-	name   string
-	format string // empty: detected
-	cid    string // the content ID that a VMDK expects of its parent
+	name     string
+	format   string // empty: detected
+	cid      string // the content ID that a VMDK expects of its parent
+	snapshot string // the UUID that an incremental export expects of its parent
 }
 
 func (o *opener) chain(ctx context.Context, in *input, from link) (chain, error) {
@@ -175,6 +175,9 @@ func (o *opener) chain(ctx context.Context, in *input, from link) (chain, error)
 			return c, nil
 		} else if err == nil {
 			in, err = o.follow(in, "backing file", backing.name)
+		}
+		if err == nil {
+			err = backing.checkBacking(in)
 		}
 		if err != nil && from.name != "" {
 			return nil, fmt.Errorf("backing file %q: %w", from.name, err)
@@ -223,11 +226,8 @@ func (o *opener) follow(from *input, role, name string) (*input, error) {
 		return nil, invalidf("it needs the %s %.200q: put the uncompressed files in a directory, and import the image from there with --follow-backing", role, name)
 	case !o.FollowBacking:
 		return nil, invalidf(`it needs the %s %.200q: if you trust the image, use "isergate volume import --follow-backing"`, role, name)
-	case !filepath.IsAbs(name):
-		// As in QEMU, the kernel resolves "..". Cleaning the path would ignore symbolic links.
-		dir, _ := filepath.Split(from.path)
-		name = dir + name
 	}
+	name = pathFrom(from.path, name)
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO would block
 	if err != nil {
 		return nil, invalidf("cannot open its %s %.200q: %v", role, name, errors.Unwrap(err))

@@ -44,20 +44,30 @@ type qcow2Header struct {
 	DiskSize                 int64
 	Encryption, L1Entries    uint32
 	L1Offset                 int64
-	_                        [24]byte // reference counts and internal snapshots
+	RefcountOffset           int64
+	RefcountClusters         uint32
+	_                        [12]byte // internal snapshots
 	// From version 3 on:
-	Incompatible uint64
-	_            [20]byte
-	Length       uint32
-	Compression  uint8
+	Incompatible  uint64
+	_             [16]byte
+	RefcountOrder uint32
+	Length        uint32
+	Compression   uint8
 }
 
-// qcow2 is a layer. It is read in order, so it keeps one L2 table and one decompressed cluster.
+// qcow2Geometry holds the sizes of a cluster and an L2 entry.
+type qcow2Geometry struct{ cluster, entrySize int64 }
+
+// qcow2 is a layer. It is read in order, so it keeps a part of the L1 table, one L2 table and one
+// decompressed cluster.
 type qcow2 struct {
 	qcow2Header
-	in                 *input
-	cluster, entrySize int64
-	l1                 []byte
+	qcow2Geometry
+	in    *input
+	stamp *stamp // of an export
+
+	l1      []byte // a part of the table
+	l1Start int64
 
 	l2       []byte
 	l2Offset int64
@@ -93,8 +103,8 @@ func (h *qcow2Header) check() error {
 	return nil
 }
 
-func openQcow2(in *input) (layer, link, error) {
-	q := &qcow2{in: in, entrySize: 8}
+func openQcow2(in *input) (*qcow2, link, error) {
+	q := &qcow2{in: in, qcow2Geometry: qcow2Geometry{entrySize: 8}}
 	head, err := in.bytes(0, sector)
 	if err != nil {
 		return nil, link{}, err
@@ -110,35 +120,42 @@ func openQcow2(in *input) (layer, link, error) {
 	if tables > int64(q.L1Entries) || q.L1Offset <= 0 || q.L1Offset%q.cluster != 0 {
 		return nil, link{}, errCorrupt
 	}
-	if q.l1, err = in.bytes(q.L1Offset, tables*8); err != nil {
-		return nil, link{}, err
+	if q.L1Offset > in.size-tables*8 {
+		return nil, link{}, in.truncated()
 	}
 	backing, err := q.backing()
 	return q, backing, err
 }
 
-// backing reads the backing file's name, and its format from the header extensions before it.
+// backing reads the backing file's name, and the header extensions before it.
 func (q *qcow2) backing() (link, error) {
-	if q.BackingOffset == 0 {
-		return link{}, nil
+	end, nameSize := q.BackingOffset, int64(q.BackingSize)
+	if end == 0 {
+		end, nameSize = min(q.cluster, q.in.size), 0
 	}
-	if q.BackingOffset < int64(q.Length) || q.BackingOffset > q.cluster {
+	if end < int64(q.Length) || end > q.cluster {
 		return link{}, errCorrupt
 	}
-	head, err := q.in.bytes(0, q.BackingOffset+int64(q.BackingSize))
+	head, err := q.in.bytes(0, end+nameSize)
 	if err != nil {
 		return link{}, err
 	}
-	l := link{name: string(head[q.BackingOffset:])}
-	for rest := head[q.Length:q.BackingOffset]; len(rest) >= 8 && be.Uint32(rest) != 0; {
+	l := link{name: string(head[end:])}
+	for rest := head[q.Length:end]; len(rest) >= 8 && be.Uint32(rest) != 0; {
 		length := int64(be.Uint32(rest[4:]))
 		if length > int64(len(rest)-8) {
 			return link{}, errCorrupt
 		}
-		if be.Uint32(rest) == extensionBackingFormat {
-			l.format = string(rest[8:][:length])
+		switch data := rest[8:][:length]; be.Uint32(rest) {
+		case extensionBackingFormat:
+			l.format = string(data)
+		case extensionStamp:
+			q.stamp = parseStamp(data)
 		}
 		rest = rest[min(8+(length+7)&^7, int64(len(rest))):]
+	}
+	if q.stamp != nil && q.stamp.Backing == l.name {
+		l.snapshot = q.stamp.BackingUUID
 	}
 	return l, nil
 }
@@ -146,7 +163,21 @@ func (q *qcow2) backing() (link, error) {
 func (q *qcow2) Size() int64 { return q.DiskSize }
 
 // tableSpan is how much of the disk one L2 table maps.
-func (q *qcow2) tableSpan() int64 { return q.cluster / q.entrySize * q.cluster }
+func (g qcow2Geometry) tableSpan() int64 { return g.cluster / g.entrySize * g.cluster }
+
+// tableAt returns the offset of the L2 table for an offset of the disk, or 0 if there is none.
+func (q *qcow2) tableAt(off int64) (_ int64, err error) {
+	const partBytes = 4096
+	at := off / q.tableSpan() * 8
+	if start := at &^ (partBytes - 1); q.l1 == nil || start != q.l1Start {
+		q.l1Start = start
+		if q.l1, err = q.in.bytes(q.L1Offset+start, min(partBytes, q.in.size-q.L1Offset-start)); err != nil {
+			q.l1 = nil
+			return 0, err
+		}
+	}
+	return int64(be.Uint64(q.l1[at-q.l1Start:]) & entryOffset), nil
+}
 
 // qcow2Run is a range of the disk with one state.
 type qcow2Run struct {
@@ -158,9 +189,9 @@ type qcow2Run struct {
 
 func (q *qcow2) locate(off int64) (qcow2Run, error) {
 	span := q.tableSpan()
-	table := int64(be.Uint64(q.l1[off/span*8:]) & entryOffset)
+	table, err := q.tableAt(off)
 	if table == 0 {
-		return qcow2Run{state: absent, length: span - off%span}, nil
+		return qcow2Run{state: absent, length: span - off%span}, err
 	}
 	if table != q.l2Offset {
 		if table%q.cluster != 0 {

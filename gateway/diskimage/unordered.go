@@ -81,7 +81,7 @@ func (p Pieces) WithProgress(report func(bytes int64)) Pieces {
 
 // WriteFile is like the function WriteFile.
 func (p Pieces) WriteFile(ctx context.Context, path string) error {
-	return replaceImage(path, p.Size, func(f sparseFile) error {
+	return replaceImage(path, p.Size, func(f imageFile) error {
 		return p.Each(ctx, func(c Chunk) error { return c.writeTo(f) })
 	})
 }

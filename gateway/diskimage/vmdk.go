@@ -58,7 +58,7 @@ func parseVMDKDescriptor(text []byte) (vmdkDescriptor, error) {
 
 // parent returns the disk that a snapshot or linked clone depends on, if any.
 func (d vmdkDescriptor) parent() (link, error) {
-	l := link{d.values["parentfilenamehint"], formatVMDK, d.values["parentcid"]}
+	l := link{name: d.values["parentfilenamehint"], format: formatVMDK, cid: d.values["parentcid"]}
 	if l.name == "" && strings.Trim(l.cid, "fF0") != "" {
 		return l, invalidf("it holds only the changes to a parent disk that it does not name: export the whole disk")
 	}

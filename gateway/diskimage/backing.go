@@ -1,0 +1,162 @@
+package diskimage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+// Backing is an earlier export on which an overlay can be written.
+type Backing struct {
+	// Warnings say what could not be verified.
+	Warnings []string
+
+	overlay      string // the path of the new file
+	name, format string // as the overlay states them
+	snapshot     string
+}
+
+// FindExport returns the file next to overlay that is an export of the snapshot with a UUID. It
+// returns an empty path if there is none.
+func FindExport(overlay, snapshot string) (string, error) {
+	dir, _ := filepath.Split(overlay)
+	entries, err := os.ReadDir(dir + ".")
+	for _, entry := range entries {
+		if !entry.Type().IsRegular() || strings.HasPrefix(extension(entry.Name()), ".partial-") {
+			continue
+		}
+		// CheckBacking reports the faults of the file that is found.
+		if e, _, _ := inspectFile(dir+entry.Name(), ""); e.origin != nil && e.origin.SnapshotUUID == snapshot {
+			return dir + entry.Name(), nil
+		}
+	}
+	return "", err
+}
+
+func inspectFile(path, format string) (exportInfo, fs.FileInfo, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO would block
+	if err != nil {
+		return exportInfo{}, nil, invalidf("cannot open it: %v", errors.Unwrap(err))
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return exportInfo{}, nil, err
+	} else if !info.Mode().IsRegular() {
+		return exportInfo{}, nil, invalidf("it is not a regular file")
+	}
+	e, err := (&input{file: f, size: info.Size()}).inspect(format)
+	if err == nil && locked(f, lockWriting, 1) {
+		err = fmt.Errorf("%w: another process has locked it for writing", ErrInUse)
+	}
+	return e, info, err
+}
+
+// CheckBacking prepares an overlay of the file at path, which must be an export of the snapshot with
+// the given UUID and size. It reads only headers. It fails if the file is known to hold something
+// else, if its chain is broken, or if the overlay would replace a file of that chain.
+func CheckBacking(overlay, path, snapshot string, size int64) (*Backing, error) {
+	e, info, err := inspectFile(path, "")
+	if e.origin == nil && info != nil && info.Size() == size { // a raw disk may begin like any other format
+		e, info, err = inspectFile(path, Raw)
+	}
+	if err == nil {
+		err = e.checkOrigin(snapshot)
+	}
+	b := &Backing{overlay: overlay, format: e.format, snapshot: snapshot}
+	switch {
+	case err != nil:
+		return nil, err
+	case e.modified:
+		return nil, invalidf("it has been modified since its export: start a new chain with a full export")
+	case e.size != size:
+		return nil, invalidf("it holds a disk of %d bytes, and the snapshot has %d", e.size, size)
+	case e.origin == nil:
+		b.warnf("%q does not record its snapshot: the new image is valid only if that file is an unchanged export of the earlier one", path)
+	}
+	if path, err = resolve(path); err != nil {
+		return nil, err
+	}
+	if b.name, err = relativeName(overlay, path); err != nil {
+		return nil, err
+	}
+	return b, b.checkChain(path, e, info)
+}
+
+func (b *Backing) warnf(format string, args ...any) {
+	b.Warnings = append(b.Warnings, fmt.Sprintf(format, args...))
+}
+
+// checkChain checks the files below the one at path, which e and info describe.
+func (b *Backing) checkChain(path string, e exportInfo, info fs.FileInfo) error {
+	replaced, _ := os.Stat(b.overlay) // usually there is none
+	var seen []fs.FileInfo
+	for {
+		if os.SameFile(info, replaced) {
+			return invalidf("the new image would replace %q, which it needs as a backing file: choose another name", path)
+		} else if slices.ContainsFunc(seen, func(s fs.FileInfo) bool { return os.SameFile(s, info) }) {
+			return invalidf("its backing files form a loop")
+		}
+		seen = append(seen, info)
+		next := e.backing
+		if next.name == "" {
+			break
+		}
+		path = pathFrom(path, next.name)
+		var err error
+		if e, info, err = inspectFile(path, next.format); err == nil {
+			err = e.checkOrigin(next.snapshot)
+		}
+		if err != nil {
+			return fmt.Errorf("its backing file %q: %w", path, err)
+		} else if e.modified {
+			b.warnf("the backing file %q has been modified since its export, so the chain may be invalid", path)
+		}
+	}
+	if len(seen) > maxBackingFiles {
+		b.warnf(`the new image has %d backing files, and "isergate volume import" reads at most %d: shorten the chain with "qemu-img rebase"`, len(seen), maxBackingFiles)
+	}
+	return nil
+}
+
+// pathFrom returns the path of a file that the image at path names. As in QEMU, the kernel resolves
+// "..". Cleaning the path would ignore symbolic links.
+func pathFrom(path, name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	dir, _ := filepath.Split(path)
+	return dir + name
+}
+
+// resolve returns an absolute path without symbolic links, which may lead elsewhere tomorrow.
+func resolve(path string) (string, error) {
+	dir, err := os.Getwd()
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(pathFrom(dir+"/", path))
+}
+
+// relativeName returns the name by which an overlay finds the file at a resolved path.
+func relativeName(overlay, path string) (string, error) {
+	dir, err := resolve(pathFrom(overlay, "."))
+	if err != nil {
+		return "", err
+	}
+	name, err := filepath.Rel(dir, path)
+	if strings.Contains(name, ":") { // QEMU would take the text before it for a protocol
+		name = "./" + name
+	}
+	if len(name) > maxBackingName || !utf8.ValidString(name) {
+		err = invalidf("its path from the new image must be UTF-8, and at most %d bytes", maxBackingName)
+	}
+	return name, err
+}
