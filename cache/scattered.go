@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/gather"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -34,7 +35,7 @@ func (v *Volume) ReadScattered(ctx context.Context, off int64, emit func(off int
 	if err := v.check(off, int64(v.home.Attributes(0).BlockSize)); err != nil {
 		return 0, false, err
 	}
-	r := scatteredRead{v: v, emit: emit, term: v.ownership(), base: v.storedTable().Value().Base.LSN}
+	r := newScatteredRead(v, emit)
 	s := gather.Scanner{
 		Lookup: func(start, sectors uint64) ([]extent.Extent, error) { return r.lookup(ctx, start, sectors) },
 		Misses: v.tier.Misses, Region: scatteredRegion / sectorBytes, Index: scatteredExtents, MinScans: 8,
@@ -53,7 +54,12 @@ type scatteredRead struct {
 	emit func(off int64, data []byte) error
 	term volumelog.Term
 	base uint64 // LSN of the last rollback
+	peek func(context.Context, []extent.Extent, []byte, func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error)
 	data []byte
+}
+
+func newScatteredRead(v *Volume, emit func(off int64, data []byte) error) *scatteredRead {
+	return &scatteredRead{v: v, emit: emit, term: v.ownership(), base: v.storedTable().Value().Base.LSN, peek: v.tier.Peek}
 }
 
 // lookup returns the mapped extents that a read would use.
@@ -90,7 +96,7 @@ func (r *scatteredRead) read(ctx context.Context, list []extent.Extent) error {
 	}
 	r.data = slices.Grow(r.data[:0], size)[:size]
 	for retry := backoff.New(work.RetryFirst, work.RetryMax); ; {
-		parts, pieces, err := r.v.tier.Peek(ctx, stored, r.data, func(volumelog.Position) {})
+		parts, pieces, err := r.peek(ctx, stored, r.data, func(volumelog.Position) {})
 		if err != nil && work.Unreachable(err) && r.v.serving() == nil && retry.Wait(ctx) == nil {
 			continue
 		}

@@ -112,6 +112,9 @@ func (c *Client) ExportImage(ctx context.Context, name string, read func(diskima
 
 func exportImage(s ImageService, c request, w http.ResponseWriter) error {
 	format := cmp.Or(c.args[1], diskimage.Raw)
+	if incremental := format == diskimage.Incremental || c.http.URL.Query().Has("since"); incremental {
+		return exportChanges(s, c, w)
+	}
 	if p, ok := s.(PieceService); ok && format == diskimage.Unordered {
 		return exportPieces(p, c, w)
 	}

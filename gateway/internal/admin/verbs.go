@@ -59,6 +59,7 @@ type (
 		ListSnapshots(ctx context.Context, f api.SnapshotFilter) ([]api.Snapshot, error)
 	}
 	imageVerbs interface {
+		api.ChangeService
 		api.ChunkService
 		api.PieceService
 		api.ImageService

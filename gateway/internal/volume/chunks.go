@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"iter"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -24,6 +25,17 @@ type Blocks interface {
 type SnapshotBlocks interface {
 	Blocks
 	ReadPieces(ctx context.Context, off int64, emit func(diskimage.Chunk) error) (end int64, err error)
+	// ReadRanges is cache.SnapshotReader.ReadRanges.
+	ReadRanges(ctx context.Context, ranges iter.Seq2[int64, int64], emit func(off int64, data []byte) error) error
+}
+
+// ReadRanges implements SnapshotBlocks.
+func (u *snapshotUnit) ReadRanges(ctx context.Context, ranges iter.Seq2[int64, int64], emit func(off int64, data []byte) error) error {
+	r, err := u.open(ctx)
+	if err != nil {
+		return err
+	}
+	return r.ReadRanges(ctx, ranges, emit)
 }
 
 // ReadPieces implements SnapshotBlocks.

@@ -237,7 +237,7 @@ func (a *Service) export(ctx context.Context, name string, read func(*catalog.Vo
 		return err
 	}
 	if of, snapshot, found := strings.Cut(name, "@"); found {
-		return a.exportSnapshot(ctx, of, snapshot, read)
+		return a.withSnapshot(ctx, of, snapshot, func(what *catalog.Volume, from snapshotImage) error { return read(what, from) })
 	}
 	v, err := a.exportable(name)
 	if err != nil {
@@ -270,8 +270,8 @@ func (e exported) Next(ctx context.Context, off int64) (diskimage.Chunk, error) 
 	return c, err
 }
 
-// exportSnapshot reads the snapshot on this node, so a failover does not affect it.
-func (a *Service) exportSnapshot(ctx context.Context, name, snapshot string, read func(*catalog.Volume, image) error) error {
+// withSnapshot reads the snapshot on this node, so a failover does not affect it.
+func (a *Service) withSnapshot(ctx context.Context, name, snapshot string, read func(*catalog.Volume, snapshotImage) error) error {
 	lun, err := a.opt.Snapshots.ResolveLUN(ctx, "", name, snapshot)
 	if err != nil {
 		return err
