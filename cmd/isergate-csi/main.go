@@ -130,6 +130,8 @@ func runController(ctx context.Context, args []string) error {
 	}
 	server := plugin.NewServer()
 	csi.RegisterControllerServer(server, controller)
+	csi.RegisterGroupControllerServer(server, controller)
+	csi.RegisterSnapshotMetadataServer(server, controller)
 	return serve(ctx, plugin.Log, endpoint{socket, server})
 }
 

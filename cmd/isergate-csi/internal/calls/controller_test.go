@@ -28,7 +28,14 @@ import (
 // hostSpecs are the tests of csi-sanity that connect disks.
 const hostSpecs = "Node Service|volume lifecycle"
 
-func TestControllerSanity(t *testing.T) { newRig(t).sanity("--ginkgo.skip", hostSpecs) }
+func TestControllerSanity(t *testing.T) {
+	r := newRig(t)
+	r.sanity("--ginkgo.skip", hostSpecs+"|GroupController")
+	// csi-sanity also succeeds if it skips these, as it does for a plugin without the capability.
+	if out := r.sanity("--ginkgo.focus", "GroupController"); !strings.Contains(out, " 6 Passed") {
+		t.Errorf("csi-sanity did not run its six group tests:\n%s", out)
+	}
+}
 
 func TestControllerParameters(t *testing.T) {
 	r := newRig(t)
@@ -286,6 +293,11 @@ func killController(t *testing.T, moment string) {
 		return err
 	})
 	clone := create(fromVolume(request("clone", mib, block(single)), id))
+	interrupted(func() error { return errorOf(r.createGroup("group", id, clone)) })
+	group, members := r.group("group", id, clone)
+	r.hasSnapshots(3)
+	interrupted(func() error { return r.deleteGroup(group, members...) })
+	r.hasSnapshots(1)
 	interrupted(func() error { return r.expand(id, 3*mib) })
 	interrupted(func() error { return r.modify(id, map[string]string{"maxIOPS": "700", "labels": "tier=gold"}) })
 	if v, err := r.gateway.Volume(t.Context(), id); err != nil || v.Limits.MaxIOPS != 700 || v.Labels["tier"] != "gold" {

@@ -27,6 +27,7 @@ var (
 	urls     = flag.String("api", "", "API addresses")
 	caFile   = flag.String("ca", "", "file with the API's certificate")
 	token    = flag.String("token", "", "token for the prefix k8s- that may pin, with a quota of 4 GiB")
+	sockets  = flag.String("sockets", "", "addresses of the nodes' own sockets")
 )
 
 const (
@@ -179,6 +180,17 @@ func newRig(t *testing.T, flags ...string) *rig {
 	return r
 }
 
+// nodes returns a client of each gateway node, with an administrator's rights.
+func (r *rig) nodes() (all []*api.Client) {
+	for address := range strings.SplitSeq(*sockets, ",") {
+		node, err := api.NewFailoverClient([]string{address}, api.ClientOptions{})
+		check(r.T, err)
+		r.Cleanup(node.Close)
+		all = append(all, node)
+	}
+	return all
+}
+
 func (r *rig) run(role string, flags ...string) *plugin {
 	p := &plugin{t: r.T, socket: filepath.Join(r.dir, role+".sock")}
 	p.args = append([]string{role, "--socket", p.socket, "--attach-key-file", r.dir + "/key", "--log-level", "debug"}, flags...)
@@ -300,7 +312,8 @@ func (r *rig) available() int64 {
 	return reply.GetAvailableCapacity()
 }
 
-func (r *rig) sanity(flags ...string) {
+// sanity runs csi-sanity, and returns what it prints.
+func (r *rig) sanity(flags ...string) string {
 	r.Helper()
 	check(r.T, os.WriteFile(r.dir+"/mutable.yaml", []byte(`maxIOPS: "100000"`), 0o600))
 	out, err := exec.Command(filepath.Join(*programs, "csi-sanity"), append([]string{
@@ -315,4 +328,5 @@ func (r *rig) sanity(flags ...string) {
 	}
 	r.Logf("csi-sanity: %s", out[strings.LastIndex(string(out), "\nRan "):])
 	r.finish()
+	return string(out)
 }

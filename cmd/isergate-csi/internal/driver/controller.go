@@ -26,9 +26,11 @@ const (
 	volumeToken = "after:" // begins a token of ListVolumes
 )
 
-// Controller serves the controller calls.
+// Controller serves the controller, group controller and snapshot metadata calls.
 type Controller struct {
 	csi.UnimplementedControllerServer
+	csi.UnimplementedGroupControllerServer
+	csi.UnimplementedSnapshotMetadataServer
 	Plugin *Plugin
 	Prefix string // of volume names
 	// PurgeAfter is how long a deleted volume can be undeleted.

@@ -33,7 +33,7 @@ type Plugin struct {
 
 // NewServer returns a server with the identity service.
 func (p *Plugin) NewServer() *grpc.Server {
-	s := grpc.NewServer(grpc.UnaryInterceptor(p.intercept))
+	s := grpc.NewServer(grpc.UnaryInterceptor(p.intercept), grpc.StreamInterceptor(p.interceptStream))
 	csi.RegisterIdentityServer(s, p)
 	return s
 }
@@ -50,6 +50,8 @@ func (p *Plugin) GetPluginCapabilities(context.Context, *csi.GetPluginCapabiliti
 	}
 	return &csi.GetPluginCapabilitiesResponse{Capabilities: []*csi.PluginCapability{
 		service(csi.PluginCapability_Service_CONTROLLER_SERVICE),
+		service(csi.PluginCapability_Service_GROUP_CONTROLLER_SERVICE),
+		service(csi.PluginCapability_Service_SNAPSHOT_METADATA_SERVICE),
 		service(csi.PluginCapability_Service_VOLUME_ACCESSIBILITY_CONSTRAINTS),
 		{Type: &csi.PluginCapability_VolumeExpansion_{
 			VolumeExpansion: &csi.PluginCapability_VolumeExpansion{Type: csi.PluginCapability_VolumeExpansion_ONLINE},
@@ -84,6 +86,10 @@ func subjectOf(request any) string {
 		return ""
 	case *csi.DeleteSnapshotRequest:
 		return r.GetSnapshotId()
+	case *csi.CreateVolumeGroupSnapshotRequest:
+		return groupID(r.GetName())
+	case *csi.DeleteVolumeGroupSnapshotRequest:
+		return r.GetGroupSnapshotId()
 	case interface{ GetVolumeId() string }:
 		return r.GetVolumeId()
 	case interface{ GetName() string }:
@@ -105,13 +111,26 @@ func (p *Plugin) intercept(ctx context.Context, request any, info *grpc.UnarySer
 		err = p.exclusively(subject, call)
 	}
 	if err != nil {
-		p.Log.Warn("call failed", "method", path.Base(info.FullMethod), "subject", subject, "err", err)
-		return nil, status.Error(codeOf(err), status.Convert(err).Message())
+		return nil, p.fail(info.FullMethod, subject, err)
 	}
 	if subject != "" {
 		p.Log.Info("call succeeded", "method", path.Base(info.FullMethod), "subject", subject)
 	}
 	return reply, nil
+}
+
+// interceptStream is intercept for streams, which change nothing.
+func (p *Plugin) interceptStream(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+	if err := handler(server, stream); err != nil {
+		return p.fail(info.FullMethod, "", err)
+	}
+	return nil
+}
+
+// fail logs a call's error, and returns it with its code.
+func (p *Plugin) fail(method, subject string, err error) error {
+	p.Log.Warn("call failed", "method", path.Base(method), "subject", subject, "err", err)
+	return status.Error(codeOf(err), status.Convert(err).Message())
 }
 
 // codeOf classifies an error. Whatever may have had an effect is Unavailable: after any code that

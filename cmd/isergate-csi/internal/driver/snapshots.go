@@ -12,7 +12,8 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// snapshotLabel holds a snapshot's name, which CSI wants unique across volumes.
+// snapshotLabel holds a snapshot's name, which CSI wants unique across volumes. It is empty for
+// the member of a group.
 const snapshotLabel = "csi.snapshot"
 
 func parseSnapshotID(id string) (volume, snapshot string, ok bool) {
@@ -38,8 +39,17 @@ func (c *Controller) snapshot(ctx context.Context, id string) (api.Snapshot, err
 func describeSnapshot(s api.Snapshot) *csi.Snapshot {
 	return &csi.Snapshot{
 		SnapshotId: s.Cursor(), SourceVolumeId: s.VolumeUUID, SizeBytes: s.SizeBytes,
-		CreationTime: timestamppb.New(s.Created), ReadyToUse: s.Level == "object",
+		CreationTime: timestamppb.New(s.Created), ReadyToUse: s.Level == "object", GroupSnapshotId: s.Labels[groupLabel],
 	}
+}
+
+func checkSnapshotParameters(parameters map[string]string) error {
+	for key := range parameters {
+		if !strings.HasPrefix(key, kubernetesKeys) {
+			return invalid("invalid parameter %.80q: snapshots have none", key)
+		}
+	}
+	return nil
 }
 
 // CreateSnapshot implements csi.ControllerServer.
@@ -47,10 +57,8 @@ func (c *Controller) CreateSnapshot(ctx context.Context, r *csi.CreateSnapshotRe
 	if err := required("the name", r.GetName(), "the source volume ID", r.GetSourceVolumeId()); err != nil {
 		return nil, err
 	}
-	for key := range r.GetParameters() {
-		if !strings.HasPrefix(key, kubernetesKeys) {
-			return nil, invalid("invalid parameter %.80q: snapshots have none", key)
-		}
+	if err := checkSnapshotParameters(r.GetParameters()); err != nil {
+		return nil, err
 	}
 	name := gatewayName("", r.GetName())
 	earlier, err := c.Client().ListSnapshots(ctx, api.SnapshotFilter{Labels: api.Selector{snapshotLabel + "=" + name}})
@@ -77,6 +85,13 @@ func (c *Controller) DeleteSnapshot(ctx context.Context, r *csi.DeleteSnapshotRe
 	volume, snapshot, ok := parseSnapshotID(r.GetSnapshotId())
 	if !ok {
 		return &csi.DeleteSnapshotResponse{}, required("the snapshot ID", r.GetSnapshotId())
+	}
+	switch s, err := c.snapshot(ctx, r.GetSnapshotId()); {
+	case codeOf(err) == codes.NotFound:
+	case err != nil:
+		return nil, err
+	case s.Labels[groupLabel] != "":
+		return nil, invalid("snapshot %s@%s is a member of a group snapshot: delete the group", s.Volume, s.Name)
 	}
 	return &csi.DeleteSnapshotResponse{}, c.Client().DeleteSnapshot(ctx, volume, snapshot)
 }

@@ -36,8 +36,28 @@ func (g *gatewayProcess) csiToken() string {
 func TestCSI(t *testing.T) {
 	t.Parallel()
 	dir, site := csiPrograms(t), newDriverSite(t)
-	token := site.start().csiToken()
-	t.Log(must(t, dir+"/calls.test", "-test.v", "-test.run=^TestController", "-programs", dir, "-api", site.urls(), "-ca", site.ca(), "-token", token))
+	runCSICalls(t, dir, site, "^TestController", site.start())
+}
+
+// TestCSISnapshotsInCluster repeats the tests of group snapshots and changed blocks on three nodes
+// with a deletion delay.
+func TestCSISnapshotsInCluster(t *testing.T) {
+	testtier.Long.Only(t)
+	t.Parallel()
+	dir, site := csiPrograms(t), newDriverSite(t)
+	c := startNodes(t, "file://"+t.TempDir(), 3, nil, site.prepare, func(g *gatewayProcess) {
+		g.putFile("isergate.yaml", fileText(t, g.dir+"/isergate.yaml")+"deletion_delay: 7d\n")
+	})
+	runCSICalls(t, dir, site, "^TestController(Group|ChangedBlocks)", c.all...)
+}
+
+func runCSICalls(t *testing.T, dir string, site *driverSite, tests string, nodes ...*gatewayProcess) {
+	var sockets []string
+	for _, g := range nodes {
+		sockets = append(sockets, g.api())
+	}
+	t.Log(must(t, dir+"/calls.test", "-test.v", "-test.run", tests, "-programs", dir,
+		"-api", site.urls(), "-ca", site.ca(), "-token", nodes[0].csiToken(), "-sockets", strings.Join(sockets, ",")))
 }
 
 // csiHost is a guest with the driver's tests, and three gateways.
