@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -28,6 +29,7 @@ var (
 	caFile   = flag.String("ca", "", "file with the API's certificate")
 	token    = flag.String("token", "", "token for the prefix k8s- that may pin, with a quota of 4 GiB")
 	sockets  = flag.String("sockets", "", "addresses of the nodes' own sockets")
+	delayed  = flag.Bool("delayed", false, "the gateway has a deletion delay, so deleted volumes remain")
 )
 
 const (
@@ -301,6 +303,7 @@ func (r *rig) finish(ids ...string) {
 	}
 	r.until("all volumes are purged and the quota is free", func() bool {
 		volumes, err := r.gateway.Volumes(r.Context())
+		volumes = slices.DeleteFunc(volumes, func(v api.Volume) bool { return *delayed && v.Trash != nil })
 		return err == nil && len(volumes) == 0 && r.available() == quota
 	})
 }

@@ -36,7 +36,7 @@ func (g *gatewayProcess) csiToken() string {
 func TestCSI(t *testing.T) {
 	t.Parallel()
 	dir, site := csiPrograms(t), newDriverSite(t)
-	runCSICalls(t, dir, site, "^TestController", site.start())
+	runCSICalls(t, dir, site, []*gatewayProcess{site.start()}, "-test.run=^TestController")
 }
 
 // TestCSISnapshotsInCluster repeats the tests of group snapshots and changed blocks on three nodes
@@ -48,16 +48,16 @@ func TestCSISnapshotsInCluster(t *testing.T) {
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, site.prepare, func(g *gatewayProcess) {
 		g.putFile("isergate.yaml", fileText(t, g.dir+"/isergate.yaml")+"deletion_delay: 7d\n")
 	})
-	runCSICalls(t, dir, site, "^TestController(Group|ChangedBlocks)", c.all...)
+	runCSICalls(t, dir, site, c.all, "-test.run=^TestController(Group|ChangedBlocks)", "-delayed")
 }
 
-func runCSICalls(t *testing.T, dir string, site *driverSite, tests string, nodes ...*gatewayProcess) {
+func runCSICalls(t *testing.T, dir string, site *driverSite, nodes []*gatewayProcess, flags ...string) {
 	var sockets []string
 	for _, g := range nodes {
 		sockets = append(sockets, g.api())
 	}
-	t.Log(must(t, dir+"/calls.test", "-test.v", "-test.run", tests, "-programs", dir,
-		"-api", site.urls(), "-ca", site.ca(), "-token", nodes[0].csiToken(), "-sockets", strings.Join(sockets, ",")))
+	t.Log(must(t, dir+"/calls.test", append(flags, "-test.v", "-programs", dir,
+		"-api", site.urls(), "-ca", site.ca(), "-token", nodes[0].csiToken(), "-sockets", strings.Join(sockets, ","))...))
 }
 
 // csiHost is a guest with the driver's tests, and three gateways.
