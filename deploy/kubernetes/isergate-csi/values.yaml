@@ -13,7 +13,7 @@ driverName: csi.isergate.io
 logLevel: info
 # Let OpenShift choose the controller's user, and grant the node plugin the privileged SCC.
 openshift: false
-# Restart containers that stop answering. The sidecars then listen on ports 29800 to 29803 of their pod.
+# Restart containers that stop answering. The sidecars then listen on ports 29800 to 29804 of their pod.
 probes: true
 
 image:
@@ -38,6 +38,17 @@ snapshots:
   className: isergate
   # Use the class for snapshots that name none.
   default: false
+  # Add a VolumeGroupSnapshotClass with the same name and default. Needs external-snapshotter 8.6
+  # or later, with its group snapshot CRDs.
+  groups: false
+  # Tell backup programs which blocks have changed. Needs the CRD of external-snapshot-metadata 1.0
+  # or later.
+  metadata:
+    enabled: false
+    # A Secret with tls.crt and tls.key for RELEASE-snapshot-metadata.NAMESPACE.svc, and its
+    # authority in PEM form. Default: the chart creates both, valid for ten years.
+    tlsSecretName: ""
+    caCert: ""
 
 controller:
   replicas: 2
@@ -70,3 +81,4 @@ sidecars:
   attacher: registry.k8s.io/sig-storage/csi-attacher:v4.13.1
   resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
   snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
+  snapshotMetadata: registry.k8s.io/sig-storage/csi-snapshot-metadata:v1.1.0

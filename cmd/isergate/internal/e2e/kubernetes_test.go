@@ -21,21 +21,21 @@ const chart = repoRoot + "/deploy/kubernetes/isergate-csi"
 // installChart installs the chart. The node plugin runs from its DaemonSet. The controller's pod is
 // too heavy for the guest, so its containers run here, with their arguments and service account.
 // It returns the files with their output, and the URLs of their probes and metrics.
-func (k *kubernetes) installChart(programs, token string) (logs, pages []string) {
+func (k *kubernetes) installChart(programs, token string, flags ...string) (logs, pages []string) {
 	k.write("token", token)
 	k.write("ca.pem", fileText(k.t, k.site.ca()))
 	k.write("attach-key", rand.Text()+rand.Text())
 	k.kubectl("create", "namespace", "isergate")
 	k.kubectl("-n", "isergate", "create", "secret", "generic", "isergate-csi",
 		"--from-file", k.dir+"/token", "--from-file", k.dir+"/ca.pem", "--from-file", k.dir+"/attach-key")
-	must(k.t, "env", "HOME="+k.dir, k.tool("helm"), "--kubeconfig", k.admin, "install", "-n", "isergate", "isergate-csi", chart, "-f", k.write("values.yaml", `
+	k.helm("install", append(flags, "-f", k.write("values.yaml", `
 api: [`+k.site.urls()+`]
 image: {repository: localhost/isergate-csi, pullPolicy: Never}
 purgeAfter: 0s
 snapshots: {default: true}
 node: {trimInterval: 20s}
 controller: {replicas: 1, metricsPort: 9808, nodeSelector: {absent: "true"}}
-storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, maxIOPS: 1000000, history: 1h, cache: auto, labels: team=db}}]`))
+storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, maxIOPS: 1000000, history: 1h, cache: auto, labels: team=db}}]`))...)
 
 	const pods = "pods -n isergate -l app.kubernetes.io/component=controller"
 	k.awaitField(pods, "{.items[*].status.phase}", "Pending")
@@ -61,6 +61,9 @@ storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, max
 	account := k.kubeconfig("controller", "127.0.0.1", k.kubectl("-n", "isergate", "create", "token", pod.Spec.ServiceAccountName, "--duration", "3h"))
 	paths := strings.NewReplacer("=/csi/", "="+k.dir+"/", "=/etc/isergate/", "="+k.dir+"/")
 	for _, c := range pod.Spec.Containers {
+		if c.Name == "csi-snapshot-metadata" {
+			continue // .ci/kubernetes does not build it
+		}
 		probe, address := c.LivenessProbe.HTTPGet, freeAddress(k.t)
 		line := strings.Replace(strings.Join(c.Args, " "), fmt.Sprint("=:", cmp.Or(probe.Port, 9808)), "="+address, 1)
 		pages = append(pages, "http://"+address+cmp.Or(probe.Path, "/metrics"))
@@ -73,6 +76,11 @@ storageClasses: [{name: isergate, default: true, parameters: {encrypt: true, max
 		logs = append(logs, k.start([]string{"NAMESPACE=isergate", "POD_NAME=" + pod.Metadata.Name}, program, args...))
 	}
 	return logs, pages
+}
+
+func (k *kubernetes) helm(verb string, flags ...string) {
+	k.t.Helper()
+	must(k.t, "env", append([]string{"HOME=" + k.dir, k.tool("helm"), "--kubeconfig", k.admin, verb, "-n", "isergate", "isergate-csi", chart}, flags...)...)
 }
 
 func claim(name, size, more string) string {
@@ -189,8 +197,11 @@ func TestLinuxKubernetes(t *testing.T) {
 		})
 	}
 
+	guest.Run(mounted + "fsfreeze --freeze .")
 	k.apply(`{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: snap},
   spec: {source: {persistentVolumeClaimName: files}}}`)
+	k.kubectl("wait", "volumesnapshot/snap", "--for", "jsonpath={.status.creationTime}", "--timeout", "5m")
+	guest.Run(mounted + "fsfreeze --unfreeze .")
 	k.awaitField("volumesnapshot snap", "{.status.readyToUse}", "true")
 	k.kubectl("patch", "pvc", "files", "-p", `{"spec": {"resources": {"requests": {"storage": "96Mi"}}}}`)
 	k.kubectl("patch", "pvc", "disk", "-p", `{"spec": {"resources": {"requests": {"storage": "16Mi"}}}}`)
@@ -242,6 +253,10 @@ func TestLinuxKubernetes(t *testing.T) {
 		c.all[0].get(&volumes, "/v1/volumes?deleted=include")
 		return len(volumes) == 0
 	})
+	requireNothingForbidden(t, logs)
+}
+
+func requireNothingForbidden(t *testing.T, logs []string) {
 	for _, log := range logs {
 		if line := regexp.MustCompile(`.*is forbidden.*`).FindString(fileText(t, log)); line != "" {
 			t.Errorf("the chart's RBAC rules refused a request: %s", line)

@@ -87,7 +87,7 @@ spec:
             {{- if eq $name "resizer" }}
             - --handle-volume-inuse-error=false
             {{- else if eq $name "snapshotter" }}
-            - --feature-gates=CSIVolumeGroupSnapshot=false
+            - --feature-gates=CSIVolumeGroupSnapshot={{ $.Values.snapshots.groups | default false }}
             {{- end }}
           {{- if $.Values.probes }}
           {{- include "isergate.sidecarProbe" (add 29801 $i) | nindent 10 }}
@@ -95,9 +95,31 @@ spec:
           {{- include "isergate.controllerContainer" $ | nindent 10 }}
         {{- end }}
         {{- end }}
+        {{- if (.Values.snapshots.metadata).enabled }}
+        - name: csi-snapshot-metadata
+          image: {{ required "set sidecars.snapshotMetadata, or upgrade with --reset-then-reuse-values" .Values.sidecars.snapshotMetadata }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --port=50051
+            - --tls-cert=/etc/tls/tls.crt
+            - --tls-key=/etc/tls/tls.key
+            - --http-endpoint=:29804
+          ports: [{name: changed-blocks, containerPort: 50051}]
+          {{- if .Values.probes }}
+          readinessProbe: {httpGet: {path: /health, port: 29804}, timeoutSeconds: 10}
+          livenessProbe: {httpGet: {path: /health, port: 29804}, timeoutSeconds: 10, periodSeconds: 30, failureThreshold: 5}
+          {{- end }}
+          {{- include "isergate.controllerContainer" . | nindent 10 }}
+            - {name: tls, mountPath: /etc/tls, readOnly: true}
+        {{- end }}
       volumes:
         - name: socket
           emptyDir: {}
         - name: secret
           secret:
             secretName: {{ .Values.secretName }}
+        {{- if (.Values.snapshots.metadata).enabled }}
+        - name: tls
+          secret:
+            secretName: {{ .Values.snapshots.metadata.tlsSecretName | default (printf "%s-snapshot-metadata" .Release.Name) | quote }}
+        {{- end }}

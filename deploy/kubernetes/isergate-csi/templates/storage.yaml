@@ -44,4 +44,21 @@ metadata:
   {{- end }}
 driver: {{ .Values.driverName }}
 deletionPolicy: Delete
+{{- else if or .Values.snapshots.groups (.Values.snapshots.metadata).enabled }}
+{{- fail "snapshots.groups and snapshots.metadata need snapshots.enabled" }}
+{{- end }}
+{{- if .Values.snapshots.groups }}
+---
+apiVersion: groupsnapshot.storage.k8s.io/v1
+kind: VolumeGroupSnapshotClass
+metadata:
+  name: {{ .Values.snapshots.className | quote }}
+  labels:
+    {{- include "isergate.labels" . | nindent 4 }}
+  {{- if .Values.snapshots.default }}
+  annotations:
+    groupsnapshot.storage.kubernetes.io/is-default-class: "true"
+  {{- end }}
+driver: {{ .Values.driverName }}
+deletionPolicy: Delete
 {{- end }}
