@@ -38,8 +38,8 @@ func checkAccess(ctx context.Context, address string, options api.ClientOptions,
 	p, err := client.WhoAmI(ctx)
 	switch {
 	case err != nil:
-	case p.Role == api.RoleViewer:
-		err = fmt.Errorf("token %s has the role viewer: create one with --role operator", p.Name)
+	case !p.Role.Includes(api.RoleOperator):
+		err = fmt.Errorf("token %s has the role %s: create one with --role operator", p.Name, p.Role)
 	case !p.Scope.Includes(prefix):
 		err = fmt.Errorf("the prefix %q is outside the scope of token %s: set it to %q", prefix, p.Name, p.Scope.Prefix)
 	}

@@ -57,9 +57,12 @@ A viewer reads. An operator also manages volumes, targets and ACLs, and drains n
 manages tokens, membership, buckets, restores and exports, and reads the audit log.
 
 With --prefix, the token manages only the volumes whose names begin with it, with their snapshots and
-attachments. It sees nothing else.`,
+attachments. It sees nothing else.
+
+A snapshotter is for a host that takes snapshots of its own disks, and needs --prefix. It reads, and
+takes and deletes only the snapshots whose names begin with "frozen-".`,
 	}
-	role := cmd.Flags().String("role", string(api.RoleViewer), "viewer, operator or admin")
+	role := cmd.Flags().String("role", string(api.RoleViewer), "viewer, snapshotter, operator or admin")
 	restrict := restrictionFlags(cmd)
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		r := api.CreateAccessToken{Name: args[0], Role: api.Role(*role)}

@@ -26,7 +26,7 @@ var flagWords = map[string][]string{
 	"for":        api.ConnectKinds(),
 	"block-size": {"512", "4096"},
 	"without":    safeguards,
-	"role":       {"viewer", "operator", "admin"},
+	"role":       {"viewer", "snapshotter", "operator", "admin"},
 	"output":     {"table", "json"},
 	"log-level":  {"debug", "info", "warn", "error"},
 	"log-format": {"text", "json"},

@@ -18,7 +18,7 @@ import (
 
 func (c *cli) snapshot() *cobra.Command {
 	return group("snapshot", "Manage snapshots and their schedules",
-		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotLabel(), c.snapshotDelete(), c.snapshotDiff(), c.volumeRollback(), c.schedule())
+		c.snapshotCreate(), c.snapshotList(), c.snapshotWait(), c.snapshotLabel(), c.snapshotDelete(), c.snapshotPrune(), c.snapshotDiff(), c.volumeRollback(), c.schedule())
 }
 
 // splitSnapshot reads VOLUME@SNAPSHOT, or the two as separate arguments.

@@ -13,14 +13,15 @@ type Role string
 
 // Each role includes the ones before it.
 const (
-	RoleViewer   Role = "viewer"   // reads
-	RoleOperator Role = "operator" // manages volumes, targets and ACLs, and drains nodes
-	RoleAdmin    Role = "admin"    // manages tokens, membership and buckets, and reads the audit log
+	RoleViewer      Role = "viewer"      // reads
+	RoleSnapshotter Role = "snapshotter" // takes and deletes snapshots named with FrozenPrefix; always has a scope
+	RoleOperator    Role = "operator"    // manages volumes, targets and ACLs, and drains nodes
+	RoleAdmin       Role = "admin"       // manages tokens, membership and buckets, and reads the audit log
 )
 
 // Includes reports whether r may do what other may. An unknown role may do nothing.
 func (r Role) Includes(other Role) bool {
-	order := []Role{RoleViewer, RoleOperator, RoleAdmin}
+	order := []Role{RoleViewer, RoleSnapshotter, RoleOperator, RoleAdmin}
 	need := slices.Index(order, other)
 	return need >= 0 && slices.Index(order, r) >= need
 }

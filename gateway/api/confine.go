@@ -59,6 +59,11 @@ func (o *Options) dispatchInScope(e *endpoint, r request) (result any, err error
 			return nil, err
 		}
 	}
+	if e.admitsSnapshotter(r.principal) {
+		if err := e.snapshotterRule(c); err != nil {
+			return nil, err
+		}
+	}
 	result, err = o.dispatch(e, c.request)
 	return c.redact(result), redactError(err, v.Name)
 }

@@ -64,6 +64,7 @@ type endpoint struct {
 	traits                  []trait
 	required                []string
 	scopeRules              scopeRules
+	snapshotterRule         snapshotterRule
 }
 
 func (e *endpoint) is(t trait) bool { return slices.Contains(e.traits, t) }

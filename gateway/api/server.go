@@ -76,7 +76,7 @@ func Handler(o Options) http.Handler {
 // guard checks the caller's permission, and writes the reply of a failure.
 func (o *Options) guard(e *endpoint, serve func(http.ResponseWriter, *http.Request, Principal) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		p, err := o.authorize(r, e.Role)
+		p, err := o.authorize(r, e)
 		if err = cmp.Or(err, o.requireOpen(p, e.is(scoped)), o.requireUndelayed(e)); err != nil {
 			o.refuse(e, w, r, p, err)
 		} else if err = serve(w, r, p); err != nil && !errors.As(err, new(interrupted)) {
@@ -85,7 +85,7 @@ func (o *Options) guard(e *endpoint, serve func(http.ResponseWriter, *http.Reque
 	}
 }
 
-func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
+func (o *Options) authorize(r *http.Request, e *endpoint) (Principal, error) {
 	p, ok := Principal{Name: "@socket", Role: RoleAdmin}, true
 	if o.Auth != nil {
 		p, ok = o.Auth.Authenticate(r)
@@ -101,7 +101,10 @@ func (o *Options) authorize(r *http.Request, role Role) (Principal, error) {
 		}
 		return Principal{}, Errorf(CodeDenied, "the token is missing or wrong, or this node has no quorum to check it: set ISERGATE_TOKEN or --token-file")
 	}
-	return p, p.require(role)
+	if e.admitsSnapshotter(p) {
+		return p, nil
+	}
+	return p, p.require(e.Role)
 }
 
 // BearerToken returns the token that a request presents, or "".
@@ -123,7 +126,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 		}
 	}
 	c, err := e.parse(w, r)
-	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e.Role)) == nil }
+	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e)) == nil }
 	c.ctx = context.WithValue(context.WithValue(c.ctx, principalKey{}, p), callerKey{}, o.callerOf(r))
 	accessEnded := func() bool { return false }
 	if err == nil && e.transfers() {

@@ -74,7 +74,7 @@ func (a *Service) CreateAccessToken(ctx context.Context, r api.CreateAccessToken
 		return none, rules.Invalid(`invalid token name %q: use 1 to 64 letters, digits and "._@-", starting with a letter or digit`, r.Name)
 	}
 	if !r.Role.Includes(api.RoleViewer) {
-		return none, rules.Invalid("invalid role %q: use viewer, operator or admin", r.Role)
+		return none, rules.Invalid("invalid role %q: use viewer, snapshotter, operator or admin", r.Role)
 	}
 	secret := "isergate_" + rand.Text()
 	t := catalog.Token{Name: r.Name, Role: string(r.Role), Hash: hashToken(secret), Created: time.Now().UTC()}
@@ -90,6 +90,9 @@ func (a *Service) CreateAccessToken(ctx context.Context, r api.CreateAccessToken
 			return err
 		}
 		if err := rules.Require(s, rules.ScopeLimits); err != nil && t.MaxVolumes+t.MaxHosts > 0 {
+			return err
+		}
+		if err := rules.Require(s, rules.Snapshotters); err != nil && r.Role == api.RoleSnapshotter {
 			return err
 		}
 		switch err := rules.Require(s, rules.RestrictedTokens); {

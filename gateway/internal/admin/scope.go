@@ -21,6 +21,8 @@ const (
 // restrict gives a new token the scope and the expiry of its request.
 func restrict(t *catalog.Token, r api.CreateAccessToken) error {
 	switch s := r.Scope; {
+	case r.Role == api.RoleSnapshotter && s.Prefix == "":
+		return rules.Invalid("a snapshotter needs a scope: set --prefix")
 	case s == api.Scope{} && r.ValidSeconds == nil:
 		return nil
 	case r.ValidSeconds != nil && !(*r.ValidSeconds >= 1 && *r.ValidSeconds <= maxTokenValidity.Seconds()):

@@ -60,6 +60,7 @@ var (
 
 	ACLRevisions = Feature{"revisions of ACL entries", (*catalog.State).RequireLevel6}
 	ScopeLimits  = Feature{"--max-volumes and --max-hosts", (*catalog.State).RequireLevel6}
+	Snapshotters = Feature{"the role snapshotter", (*catalog.State).RequireLevel6}
 	TokenRecords = Feature{"a token's creator and last use", (*catalog.State).RequireLevel6}
 )
 
