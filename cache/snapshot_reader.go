@@ -41,7 +41,10 @@ func (e *Engine) openSnapshot(ctx context.Context, bucket objectstore.Bucket, vo
 	if err := keys.Load(ctx, bucket); err != nil {
 		return nil, err
 	}
-	table, damage := volumelog.ReadSnapshotTable(ctx, bucket, volume, keys)
+	table, damage := e.ownersTable(bucket, volume, name), error(nil)
+	if table == nil || isolated {
+		table, damage = volumelog.ReadSnapshotTable(ctx, bucket, volume, keys)
+	}
 	s, err := table.Find(name)
 	if damage != nil && (err != nil || !errors.Is(damage, objectstore.ErrCorrupt)) { // later damage does not affect it
 		return nil, damage
@@ -67,6 +70,20 @@ func (e *Engine) openSnapshot(ctx context.Context, bucket objectstore.Bucket, vo
 		return nil, fmt.Errorf("cannot load snapshot %q: %w", s.Name, err)
 	}
 	return r, nil
+}
+
+// ownersTable returns the uploaded snapshots of a volume that this node serves, if one of them has the
+// UUID id. Without it, a reader downloads the headers of the log since the last checkpoint.
+func (e *Engine) ownersTable(bucket objectstore.Bucket, volume uuid.UUID, id string) *volumelog.SnapshotTable {
+	v := e.running(volume)
+	if v == nil || v.serving() != nil || v.home.Bucket.URL() != bucket.URL() {
+		return nil
+	}
+	table := v.storedTable()
+	if s, err := table.Find(id); err != nil || s.ID.String() != id {
+		return nil
+	}
+	return table
 }
 
 // newReader gives a reader the first free one of a fixed series of UUIDs, so that the maps which a

@@ -78,7 +78,7 @@ func table() []endpoint {
 		route("POST /v1/volumes/{name}/accept-loss", "acceptLoss", RoleOperator, "Stop reporting known damage", named(Verifier.AcceptLoss), atOwner),
 
 		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody, strictQuery, propagate),
-		route("GET /v1/volumes/{name}/image?format", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), strictQuery),
+		route("GET /v1/volumes/{name}/image?format&since", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), strictQuery),
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),
 

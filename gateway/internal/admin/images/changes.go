@@ -38,7 +38,7 @@ func (a *Service) ExportChanges(ctx context.Context, name, since string, read fu
 	if err != nil {
 		return err
 	}
-	return a.withSnapshot(ctx, of, d.first.To, func(what *catalog.Volume, from snapshotImage) error {
+	return a.withSnapshot(meter.WithJob(ctx, meter.Export), of, d.first.To, func(what *catalog.Volume, from snapshotImage) error {
 		changes := diskimage.Changes{Size: from.size, DataBytes: dataBytes, Each: func(ctx context.Context, emit func(diskimage.Change) error) error {
 			ctx = meter.WithJob(ctx, meter.Export)
 			return d.eachPage(ctx, func(ranges []api.ChangedRange) error { return readChanges(ctx, from.blocks, ranges, emit) })
