@@ -221,7 +221,7 @@ The command switches nothing if the mirror lacks data that was uploaded, and the
 --allow-loss switches anyway. What the read cache has of that data is then uploaded again. The rest becomes damage:
 reads of those blocks fail, and the volume is degraded until they are overwritten or the loss is accepted.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			stop := c.progress(func() string { return "switch: verifying the mirror" })
+			stop := c.follow(ctx, node, "repoint", "")
 			done, err := node.SwitchToMirror(ctx, args[0], r)
 			stop()
 			if err != nil {

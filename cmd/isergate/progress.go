@@ -68,10 +68,14 @@ type timedReading struct {
 	reading
 }
 
+// beginsPhase reports whether the counter has restarted. A backlog that grows is not a new phase.
+func (r reading) beginsPhase(previous reading) bool {
+	return r.unit != previous.unit || r.done < previous.done && previous.done >= 0
+}
+
 // describe adds a reading, and returns its text with the rate and time left, where they are known.
 func (h *rateHistory) describe(now time.Time, r reading) string {
-	// A new phase restarts the counter. A backlog that grows is not a new phase.
-	if n := len(*h); n > 0 && (r.unit != (*h)[n-1].unit || r.done >= 0 && r.done < (*h)[n-1].done) {
+	if n := len(*h); n > 0 && r.beginsPhase((*h)[n-1].reading) {
 		*h = nil
 	}
 	*h = append(*h, timedReading{now, r})
@@ -98,10 +102,10 @@ func readingOf(prefix string, op api.Operation) reading {
 	return reading{text: prefix + progressOf(op), done: op.Done, left: max(0, op.Total-op.Done), unit: op.Unit}
 }
 
-// follow shows the progress of the running operation of a kind on a volume. While the gateway
-// reports none, as an older release does, it shows only the time passed.
+// follow shows the progress of the running operation of a kind on a volume, or on none. While the
+// gateway reports none, as an older release does, it shows only the time passed.
 func (c *cli) follow(ctx context.Context, node *api.Client, kind, volume string) (stop func()) {
-	began, prefix := time.Now(), kind+" "+volume+": "
+	began, prefix := time.Now(), strings.TrimSpace(kind+" "+volume)+": "
 	return c.meter(func() reading {
 		all, _ := node.Operations(ctx) // the command itself reports a failure
 		r := reading{text: prefix + "running"}

@@ -27,7 +27,7 @@ cluster, run the command once, on any node.
 Volumes that were deleted without --purge are copied too. A warning names anything else that still
 depends on the old bucket, such as another site's volume. Resolve these before you retire it.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			stop := c.progress(func() string { return "repoint: verifying the new bucket" })
+			stop := c.follow(ctx, node, "repoint", "")
 			done, err := node.RepointBucket(ctx, r)
 			stop()
 			if err != nil {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/google/uuid"
 
@@ -60,7 +61,7 @@ func (c *coordinator) prepare(ctx context.Context, waves [][]catalog.Volume) err
 	if c.request.Verify { // one volume already holds many whole objects in memory
 		limit = 1
 	}
-	return c.each(waves, limit, func(v catalog.Volume) error {
+	return c.each("verifying", waves, limit, func(v catalog.Volume) error {
 		err := c.run(ctx, v, stepPrepare)
 		if api.ReasonOf(err) == reasonGap || !c.remains(v) {
 			return nil
@@ -75,16 +76,22 @@ func (c *coordinator) switchAll(ctx context.Context, waves [][]catalog.Volume) e
 	if c.request.AllowLoss { // a parent would cancel a clone that the mirror still lacks
 		slices.Reverse(waves)
 	}
-	return c.each(waves, parallelVolumes, func(v catalog.Volume) error { return c.run(ctx, v, stepSwitch) })
+	return c.each("switching", waves, parallelVolumes, func(v catalog.Volume) error { return c.run(ctx, v, stepSwitch) })
 }
 
 // each calls do for the volumes, wave by wave, and returns the command's error.
-func (c *coordinator) each(waves [][]catalog.Volume, limit int, do func(catalog.Volume) error) (err error) {
+func (c *coordinator) each(phase string, waves [][]catalog.Volume, limit int, do func(catalog.Volume) error) (err error) {
+	var done atomic.Int64
+	finish := c.Fleet.Operations.Start(api.Operation{Kind: "repoint", Phase: phase, Unit: "volumes", Total: int64(len(slices.Concat(waves...)))}, done.Load)
 	for _, wave := range waves {
-		if err = fleet.EachVolume(wave, limit, do); err != nil {
+		if err = fleet.EachVolume(wave, limit, func(v catalog.Volume) error {
+			defer done.Add(1)
+			return do(v)
+		}); err != nil {
 			break
 		}
 	}
+	finish(err)
 	slices.Sort(c.out.Volumes)
 	slices.Sort(c.out.Warnings)
 	slices.Sort(c.gaps)
