@@ -3,6 +3,7 @@ package diskimage
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"hash/crc32"
 	"slices"
 )
@@ -86,16 +87,36 @@ func neededSize(head []byte) int64 {
 // SectorSize returns the sector size that a disk's GPT was written for, or 0 if any size fits. It
 // reads the start of s, so the caller continues with the Source that it returns.
 func SectorSize(ctx context.Context, s Source) (int32, Source, error) {
+	label, again, err := ReadLabel(ctx, s)
+	return label.SectorSize, again, err
+}
+
+// Label is what a disk's partition table says about it. A zero field is unknown.
+type Label struct {
+	SectorSize int32
+	ID         string // the GPT's disk GUID or the MBR's signature, as blkid prints it
+}
+
+// ReadLabel is SectorSize for the whole Label.
+func ReadLabel(ctx context.Context, s Source) (Label, Source, error) {
 	head, again := make([]byte, headBytes), &replay{Source: s}
 	for off := int64(0); off < min(s.Size(), headBytes); {
 		c, err := next(ctx, s, off)
 		if err != nil {
-			return 0, nil, err
+			return Label{}, nil, err
 		}
 		copy(head[min(c.Offset, headBytes):], c.Data)
 		again.chunks, off = append(again.chunks, c), c.End()
 	}
-	return readPartitions(head).sectorSize, again, nil
+	p := readPartitions(head)
+	label := Label{SectorSize: p.sectorSize}
+	if signature := le.Uint32(head[440:]); p.sectorSize > 0 {
+		g := head[p.sectorSize+56:]
+		label.ID = fmt.Sprintf("%08x-%04x-%04x-%x-%x", le.Uint32(g), le.Uint16(g[4:]), le.Uint16(g[6:]), g[8:10], g[10:16])
+	} else if p.end > 0 && signature != 0 {
+		label.ID = fmt.Sprintf("%08x", signature)
+	}
+	return label, again, nil
 }
 
 // replay returns the chunks that were already read from a Source, and then the rest.
