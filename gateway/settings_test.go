@@ -60,7 +60,7 @@ func TestSettingsRoundTrip(t *testing.T) {
 		export.Volumes[0].Policy.Ack = "quorum"
 		noError(t, errorOf(first.ImportConfig(ctx, api.ImportConfig{Export: export})))
 		full := first.named("v").Entry()
-		others := strings.Fields("Identity WriteThrough CacheNotice Deleting Importer Rollback Trash Retained Reverting Deferred")
+		others := strings.Fields("Identity WriteThrough CacheNotice Deleting Importer Rollback Trash Retained Reverting Deferred Import")
 		for field, value := range reflect.ValueOf(*full).Fields() {
 			if value.IsZero() && !slices.Contains(others, field.Name) {
 				t.Errorf("everySetting does not set %s", field.Name)

@@ -21,7 +21,7 @@ func TestHoldsACatalogue(t *testing.T) {
 
 // inSettings are the fields that a cluster keeps as settings, because a released node stops at an
 // unknown field. The cluster tests of each feature cover them.
-var inSettings = map[string]bool{"Volume.CacheNotice": true, "Volume.Pinned": true, "Volume.Deferred": true, "ACL.Previous": true}
+var inSettings = map[string]bool{"Volume.CacheNotice": true, "Volume.Pinned": true, "Volume.Deferred": true, "Volume.Import": true, "ACL.Previous": true}
 
 // standaloneOnly are the fields that a cluster has no use for.
 var standaloneOnly = map[string]bool{"Volume.Lowered": true}

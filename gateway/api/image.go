@@ -27,7 +27,9 @@ type ImportImage struct {
 	// Volume is as for CreateVolume. A size of 0 is the image's, and a block size of 0 that of its GPT.
 	Volume CreateVolume
 	Format string // diskimage.Raw, Qcow2 or Sparse; empty: raw or qcow2, as detected
-	Length int64  // of the image in bytes; -1 if unknown, which only Sparse allows
+	Length int64  // of the image in bytes; -1 if unknown, which only Sparse and Delta allow
+	// Pass goes with the format diskimage.Delta, and is the result of BeginImport. A failure then keeps the volume.
+	Pass string
 }
 
 // ImageService is implemented by a Service that imports and exports disk images.

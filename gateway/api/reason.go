@@ -39,6 +39,8 @@ const (
 	ReasonNodeInUse         Reason = "node_in_use"
 	ReasonMirrorInUse       Reason = "mirror_in_use"
 	ReasonImportUnfinished  Reason = "import_unfinished"
+	ReasonVolumeWritten     Reason = "volume_written"
+	ReasonOtherSource       Reason = "other_source"
 	ReasonInProgress        Reason = "in_progress"
 	ReasonLimitReached      Reason = "limit_reached"
 	ReasonNotInHistory      Reason = "not_in_history"

@@ -269,6 +269,8 @@ type Volume struct {
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent
 
+	Import *VolumeImport `json:"import,omitempty"` // nil unless it was imported in passes
+
 	History HistoryWindow `json:"history,omitzero"`
 	// AsOf is the time of the state chosen, in the reply to a clone or rollback at a past time.
 	AsOf time.Time `json:"as_of,omitzero"`

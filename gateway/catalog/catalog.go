@@ -127,10 +127,12 @@ type Volume struct {
 	Reverting bool `json:"reverting,omitempty"`
 	// Deferred needs format level 6.
 	Deferred Deferred `json:"deferred,omitzero"`
+	// Import needs format level 6.
+	Import Import `json:"import,omitzero"`
 }
 
 // Importing reports whether the volume holds only part of an image, and must not be used.
-func (v *Volume) Importing() bool { return v.Importer != uuid.Nil }
+func (v *Volume) Importing() bool { return v.InFirstImport() || v.Import.Unfinished() }
 
 // Limits bound the load on a volume. A rate of 0 is unlimited.
 type Limits struct {

@@ -72,7 +72,7 @@ func (s *State) Covers(x *Schedule, v *Volume) bool {
 	case x.Select == nil:
 		return slices.Contains(x.Volumes, v.ID)
 	}
-	return !v.Trashed() && v.Deleting == nil && !v.Importing() && x.Select.Matches(v.Name, s.Labels[v.ID])
+	return !v.Trashed() && v.Deleting == nil && !v.InFirstImport() && x.Select.Matches(v.Name, s.Labels[v.ID])
 }
 
 // Covered returns a new list of the volumes that a schedule covers now.

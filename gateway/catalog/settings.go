@@ -26,6 +26,7 @@ var volumeFields = []struct {
 	{"pinned/", 0, func(v *Volume) any { return &v.Pinned }},
 	{"lowered/", meta.LevelFormat5, func(v *Volume) any { return &v.Lowered }},
 	{"deferred/", meta.LevelFormat6, func(v *Volume) any { return &v.Deferred }},
+	{"import/", meta.LevelFormat6, func(v *Volume) any { return &v.Import }},
 }
 
 // volumePrefixes begin the names of the settings that belong to a volume. Its UUID follows.

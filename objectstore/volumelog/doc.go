@@ -16,6 +16,7 @@
 //	volumes/<uuid>/keys/<revision>                            the wrapped data keys; the last one counts
 //	volumes/<uuid>/settings/<epoch>/<revision>                the owner's Settings; the last one counts
 //	volumes/<uuid>/disk/<epoch>/<revision>                    the Disk; the last one counts
+//	volumes/<uuid>/import/<name>                              digests of an import; see DigestStore
 //	volumes/<uuid>/unreadable/list/<epoch>/<revision>         the KnownDamage; the last one counts
 //	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
 //	volumes/<uuid>/announced/<epoch>/<seq>                    in a copy: an update may have sent this checkpoint

@@ -82,6 +82,8 @@ type PastState struct {
 	Time      time.Time // of its last record, by the clock of the node that uploaded it
 	SizeBytes int64
 	Latest    bool // the log has nothing after it
+	// Unfinished says that a pass of an import was changing the volume, so it was not a whole disk.
+	Unfinished bool
 }
 
 // FindPast returns the last state before the log's times pass at. t is the volume's table, and end
@@ -201,11 +203,18 @@ func (s *pastSearch) scan(ctx context.Context, b objectstore.Bucket, id uuid.UUI
 	}
 	err := replay(ctx, b, id, keys, anchor, end, func(h *Header) error {
 		read = termOf(h).At(h.LastLSN)
+		unfinished := last.Unfinished
+		if h.Snapshots != nil {
+			unfinished = slices.ContainsFunc(h.Snapshots.All(), MarksUnfinishedImport)
+		}
+		if last.End == anchor.Position { // this object has the anchor's own table
+			last.Unfinished = unfinished
+		}
 		err := consider(h.Time, h.Position())
 		if !h.Time.Equal(last.Time) {
 			dated = h.Position()
 		}
-		last = PastState{HistoryPoint: HistoryPoint{Anchor: anchor.ID, End: Position{Epoch: h.Epoch, Seq: h.Seq + 1}, LSN: h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes)}
+		last = PastState{HistoryPoint: HistoryPoint{Anchor: anchor.ID, End: Position{Epoch: h.Epoch, Seq: h.Seq + 1}, LSN: h.LastLSN}, Time: h.Time, SizeBytes: int64(h.SizeBytes), Unfinished: unfinished}
 		return err
 	})
 	// Where the replay has stopped, the clock may have been ahead, and gone back in the unread part.

@@ -81,7 +81,7 @@ func repeatDeletions(ctx context.Context, c *Collector, w Window, source map[str
 		marker := strings.HasPrefix(o.Key, unreadablePrefix(id)) && !strings.HasPrefix(o.Key, damagePrefix(id))
 		switch {
 		case !due(o), o.Dead, o.Role == RoleOther && strings.HasPrefix(o.Key, logPrefix(id)): // the last is a fence
-		case marker, records.superseded(o.Key):
+		case marker, records.superseded(o.Key), strings.HasPrefix(o.Key, digestPrefix(id)):
 			obsolete = append(obsolete, o.Key)
 		default:
 			needed = append(needed, o.Key)

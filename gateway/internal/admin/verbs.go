@@ -63,6 +63,8 @@ type (
 		api.ChunkService
 		api.PieceService
 		api.ImageService
+		api.ImportPassService
+		api.ImportStepService
 	}
 	configVerbs interface {
 		ExportConfig(ctx context.Context, r api.ExportConfig) (api.Export, error)

@@ -22,6 +22,7 @@ type Node interface {
 	api.ChartService
 	api.ChunkService
 	api.CostService
+	api.ImportStepService
 	api.KeyService
 	api.MeterService
 	api.MirrorService

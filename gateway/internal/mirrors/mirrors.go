@@ -117,7 +117,7 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		Imports: func() (ids []uuid.UUID) {
 			state := s.State()
 			for i := range state.Volumes {
-				if v := &state.Volumes[i]; v.Importing() && v.Importer != state.Node {
+				if v := &state.Volumes[i]; v.InFirstImport() && v.Importer != state.Node {
 					ids = append(ids, v.ID)
 				}
 			}

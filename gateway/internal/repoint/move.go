@@ -67,7 +67,7 @@ func (m *move) run(ctx context.Context, step string) error {
 	if !m.unchanged(&state) {
 		return errChanged
 	}
-	if state.VolumeByID(m.id).Importing() { // the record of its end could go to the old bucket
+	if state.VolumeByID(m.id).InFirstImport() { // the record of its end could go to the old bucket
 		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished")
 	}
 	if m.engine != nil && m.engine.Status().State == cache.StateFenced {

@@ -56,6 +56,7 @@ var (
 	MirrorRate    = Feature{"a mirror's rate", (*catalog.State).RequireLevel6}
 	DeletionDelay = Feature{"a change that deletion_delay postpones", (*catalog.State).RequireLevel6}
 	HostNames     = Feature{"host names", (*catalog.State).RequireLevel6}
+	ImportPasses  = Feature{"an import with --update", (*catalog.State).RequireLevel6}
 	Revert        = Feature{"reverting a volume", (*catalog.State).RequireLevel6}
 
 	ACLRevisions = Feature{"revisions of ACL entries", (*catalog.State).RequireLevel6}

@@ -13,7 +13,7 @@ type Action int
 // The actions.
 const (
 	Manage Action = iota // change its settings, or include it in work on the whole site
-	Read                 // use its content or its snapshots, or export its configuration
+	Read                 // use its content or its snapshots
 	Modify               // rename, resize or snapshot it
 	Map
 	Protect
@@ -24,6 +24,7 @@ const (
 	Trash
 	Delete
 	CheckRecovery
+	UpdateImport
 	Record // write a change of size or policy to its log
 )
 
@@ -38,12 +39,13 @@ var refusedIn = [...][]state{
 	Map:            {deleting, trashed, rollingBack, importing(waitOrDelete)},
 	Protect:        {deleting, importing(waitOrDelete), rollingBack},
 	HandOver:       {deleting, importing(waitOrDelete), rollingBack},
-	RollBack:       {protected("roll back"), trashed},
+	RollBack:       {protected("roll back"), trashed, importing(waitOrDelete)},
 	RevertContent:  {deleting, trashed, importing(waitOrDelete)},
 	ShortenHistory: {protected("shorten the history of")},
-	Trash:          {protected("delete"), deleting, importing("delete it without --purge-after"), rollingBack},
+	Trash:          {protected("delete"), deleting, firstImport("delete it without --purge-after"), rollingBack},
 	Delete:         {protected("delete")},
 	CheckRecovery:  {deleting, trashed, importing(waitOrDelete)},
+	UpdateImport:   {protected("import into"), deleting, trashed, rollingBack},
 	Record:         {deleting, rollingBack},
 }
 
@@ -75,7 +77,16 @@ const waitOrDelete = "wait for that, or delete it"
 
 func importing(advice string) state {
 	return func(v *catalog.Volume) error {
-		if !v.Importing() {
+		if !v.Import.Unfinished() {
+			return firstImport(advice)(v)
+		}
+		return Conflict("volume %s is still being imported: %s", v.Name, PassAdvice(v)).Because(api.ReasonImportUnfinished)
+	}
+}
+
+func firstImport(advice string) state {
+	return func(v *catalog.Volume) error {
+		if !v.InFirstImport() {
 			return nil
 		}
 		return Conflict("volume %s is still being imported: %s", v.Name, advice).Because(api.ReasonInProgress)

@@ -14,7 +14,7 @@ import (
 
 func TestEveryFieldHasARule(t *testing.T) {
 	notSettings := strings.Fields(`ID Name SizeBytes BlockSize Bucket Created Identity
-		WriteThrough CacheNotice Deleting Importer Rollback Trash Retained Reverting Deferred`)
+		WriteThrough CacheNotice Deleting Importer Rollback Trash Retained Reverting Deferred Import`)
 	var v catalog.Volume
 	for field, value := range reflect.ValueOf(&v).Elem().Fields() {
 		listed := slices.ContainsFunc(table, func(s setting) bool { return s.field != nil && s.field(&v) == value.Addr().Interface() })

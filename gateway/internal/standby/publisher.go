@@ -313,7 +313,7 @@ func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
 		c.MirrorOf = d.Home
 	}
 	for i := range state.Volumes {
-		if v := &state.Volumes[i]; d.holds(v) && v.Deleting == nil && !v.Importing() {
+		if v := &state.Volumes[i]; d.holds(v) && v.Deleting == nil && !v.InFirstImport() {
 			c.Volumes = append(c.Volumes, Volume{
 				ID: v.ID, Name: v.Name, Created: v.Created, Limits: v.Limits, Trash: v.Trash, Lowered: v.Lowered, Protected: c.Whole && v.Protected,
 			})

@@ -137,7 +137,9 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	settings.RestorePolicy(new(s.opt.Catalog.State()), &entry, report, s.opt.Ownership.Replicated())
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	snapshots := in.apply(new(s.opt.Catalog.State()), &entry, restored)
+	unsupported := inheritImport(new(s.opt.Catalog.State()), &entry, restored)
 	epoch, err := engine.Detach(ctx, entry.ID)
+	err = cmp.Or(err, unsupported)
 	recordsDisk := disk.Incomplete || engine.FormatLevel() >= volumelog.Format3
 	if err == nil && recordsDisk { // even if unchanged: it overrides a former owner's late record
 		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}

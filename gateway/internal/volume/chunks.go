@@ -80,7 +80,7 @@ func ReadChunk(ctx context.Context, from Blocks, off int64) (diskimage.Chunk, er
 // WriteChunk writes a chunk of an import, padded with zeros to whole blocks. A chunk without
 // data grows the volume to its offset.
 func (v *Volume) WriteChunk(ctx context.Context, c diskimage.Chunk) error {
-	if !v.Entry().Importing() {
+	if entry := v.Entry(); !entry.Importing() || entry.Import.Updatable {
 		return api.Errorf(api.CodeConflict, "volume %s is not being imported", v.Name())
 	}
 	block, n := int64(v.blockSize), int64(len(c.Data))

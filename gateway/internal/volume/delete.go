@@ -111,7 +111,7 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 		return rules.ErrRollingBack(entry.Name)
 	}
 	d.begun = entry.Deleting != nil && entry.Deleting.Purge
-	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun || entry.Importing()}
+	entry.Deleting = &catalog.Deletion{Purge: d.request.Purge || d.begun || entry.InFirstImport()}
 	return nil
 }
 

@@ -82,6 +82,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	out.Trash = APITrash(state, entry)
 	v.describeSnapshots(state, &out)
+	v.describeImport(entry, &out)
 	v.Copy.Describe(&out)
 	out.LostWrites = v.set.opt.Ledger.LostWrites(v.ID)
 	out.Recovery = v.set.opt.Ledger.Recovery(state, entry)

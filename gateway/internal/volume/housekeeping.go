@@ -97,7 +97,7 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 			err = errors.Join(err, v.forgetSnapshot(info.ID))
 		}
 	}
-	if err != nil && v.set.ctx.Err() == nil {
+	if err = errors.Join(err, v.tidyImport(ctx)); err != nil && v.set.ctx.Err() == nil {
 		v.set.opt.Logger.Warn("cannot clean up after an interrupted snapshot or clone; retrying", "volume", v.Name(), "err", err)
 	}
 	return err

@@ -90,9 +90,10 @@ func (s *Set) markIncomplete(ctx context.Context, id uuid.UUID, incomplete bool)
 }
 
 // abandonImport marks the volume for a purge if this node began its import and no longer runs it.
+// An import in passes stays, to be resumed.
 func (v *Volume) abandonImport() error {
 	s, entry := v.set, v.Entry()
-	if _, running := s.importing.Load(v.ID); running || !entry.Importing() || entry.Deleting != nil || entry.Importer != s.opt.Catalog.State().Node {
+	if _, running := s.importing.Load(v.ID); running || !entry.Importing() || entry.Import.Updatable || entry.Deleting != nil || entry.Importer != s.opt.Catalog.State().Node {
 		return nil
 	}
 	finished := errors.New("finished meanwhile")

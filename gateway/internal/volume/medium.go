@@ -22,13 +22,14 @@ type medium struct {
 	v *Volume
 }
 
-// open returns the engine's volume. During a rollback it refuses the commands that a node with an
-// outdated LUN map may still forward. During a revert, hosts are told to retry.
+// open returns the engine's volume. During a rollback or a pass of an import, it refuses the commands
+// that a node with an outdated LUN map may still forward. During a revert, hosts are told to retry.
 func (m medium) open() (*cache.Volume, error) {
-	if m.v.Entry().Reverting {
+	entry := m.v.Entry()
+	if entry.Reverting {
 		return nil, scsi.ErrBusy
 	}
-	if v := m.v.engine.Load(); v != nil && m.v.rollback.Load() == nil {
+	if v := m.v.engine.Load(); v != nil && m.v.rollback.Load() == nil && !entry.Import.Unfinished() {
 		return v, nil
 	}
 	return nil, scsi.ErrNotReady

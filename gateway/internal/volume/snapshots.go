@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -102,6 +103,9 @@ func (v *Volume) deleteSnapshot(ctx context.Context, name string, prepare func(*
 	if err = engine.DeleteSnapshot(ctx, s.ID.String()); err == nil {
 		v.announceSnapshot(s, "snapshot_deleted", "deleted")
 		_ = v.forgetSnapshot(s.ID) // otherwise tidy does
+		if s.Schedule == importpass.WholeSchedule {
+			v.needsTidying()
+		}
 	}
 	return err
 }
@@ -117,6 +121,9 @@ func (v *Volume) CreateSnapshot(ctx context.Context, name string, o cache.Snapsh
 		return cache.Snapshot{}, err
 	}
 	s, err := engine.CreateSnapshot(ctx, name, o)
+	if err == nil {
+		err = v.refuseIfMixed(ctx, engine, s)
+	}
 	if err == nil {
 		v.announceSnapshot(s, "snapshot_created", "created")
 	}

@@ -56,6 +56,8 @@ type Volume struct {
 	rollingBack      atomic.Bool              // set before a rollback's mark is committed
 	rollback         atomic.Pointer[rollback] // set after that
 
+	passes passes
+
 	cloning        sync.Map    // the names of the temporary snapshots in use
 	tidied         atomic.Bool // see tidy
 	tidiedRetained int         // only tidy uses it

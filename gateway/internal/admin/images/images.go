@@ -62,6 +62,9 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 	if err := a.opt.Volumes.Require(rules.ImageImport); err != nil {
 		return api.Volume{}, err
 	}
+	if r.Format == diskimage.Delta || r.Pass != "" {
+		return a.receivePass(ctx, r, image)
+	}
 	source, err := a.openImage(r, image)
 	if err != nil {
 		return api.Volume{}, err

@@ -75,7 +75,7 @@ func Export(state *catalog.State) (api.Export, secrets) {
 	all := secrets{}
 	out := api.Export{Version: ExportVersion, Volumes: []api.ExportedVolume{}, Targets: []api.ExportedTarget{}}
 	for _, v := range state.Volumes {
-		if rules.Allows(&v, rules.Read) {
+		if rules.Allows(&v, rules.Manage) && !v.InFirstImport() {
 			x := settings.Export(state, &v)
 			x.Trash = volume.APITrash(state, &v)
 			out.Volumes = append(out.Volumes, x)

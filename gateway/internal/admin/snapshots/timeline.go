@@ -34,7 +34,11 @@ func (a *Service) findPast(ctx context.Context, v *volume.Volume, snapshot strin
 	if err := a.requireBucket(ctx, v); err != nil {
 		return volumelog.PastState{}, err
 	}
-	return engine.FindPast(meter.WithJob(ctx, meter.Restore), at)
+	past, err := engine.FindPast(meter.WithJob(ctx, meter.Restore), at)
+	if err == nil && past.Unfinished {
+		err = rules.Conflict("volume %s was being imported at that time: choose a time before or after that pass", v.Name()).Because(api.ReasonNotInHistory)
+	}
+	return past, err
 }
 
 func (a *Service) rollbackToPast(ctx context.Context, v *volume.Volume, r api.RollbackVolume) (api.Volume, error) {

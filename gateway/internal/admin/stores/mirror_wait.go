@@ -146,7 +146,7 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	if r.Verify {
 		_ = m.CheckRules(ctx) // the probe repeats it
 	}
-	complete := slices.DeleteFunc(slices.Clone(volumes), func(v *volume.Volume) bool { return r.UploadedOnly || v.Entry().Importing() })
+	complete := slices.DeleteFunc(slices.Clone(volumes), func(v *volume.Volume) bool { return r.UploadedOnly || v.Entry().InFirstImport() })
 	var err error
 	if !r.UploadedOnly {
 		err = eachEngine(ctx, volumes, func(ctx context.Context, engine *cache.Volume) error { return engine.Wait(ctx, cache.Object) })

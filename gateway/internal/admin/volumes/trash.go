@@ -45,7 +45,7 @@ func (a *Service) deleteDelayed(ctx context.Context, v *volume.Volume, r api.Del
 		return true, err
 	}
 	switch entry, now := v.Entry(), a.opt.Describe(v); {
-	case entry.Importing():
+	case entry.InFirstImport():
 	case r.Purge:
 		if err := cmp.Or[error](rules.Allow(entry, rules.Delete), volume.CheckRetained(entry, r)); err != nil {
 			return true, err

@@ -52,7 +52,7 @@ func (a *Service) repairRecords(ctx context.Context, v *cache.Volume, entry *cat
 	}
 	bucket := v.Status().Config.Bucket
 	disk, err := volumelog.ReadDisk(ctx, bucket, entry.ID)
-	current := disk.Identity == entry.Identity && (!disk.Incomplete || entry.Importing())
+	current := disk.Identity == entry.Identity && (!disk.Incomplete || entry.InFirstImport())
 	if !errors.Is(err, objectstore.ErrCorrupt) && (err != nil || current) {
 		return err
 	}
