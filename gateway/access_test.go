@@ -53,7 +53,8 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 	adminOnly := strings.Fields(`listRestorable restoreVolume repointBucket repointStep exportConfig importConfig initCluster joinCluster
 		createJoinToken rotateAuthority listTokens createToken revokeToken listAudit listClusterAudit readChunk writeChunk
 		getNodeConfig probeBucket getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
-		addMirror changeMirror removeMirror switchToMirror publishSite followSite promoteSite handOverSite stopStandby standbyStep`)
+		addMirror changeMirror removeMirror switchToMirror publishSite followSite promoteSite handOverSite stopStandby standbyStep
+		startPass applyDelta`)
 	before := n.catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
@@ -61,7 +62,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 				t.Errorf("%s %s with token %q: %d", r.Method, r.Path, token, w.Code)
 			}
 		}
-		if w := callRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || slices.Contains(adminOnly, r.ID)) {
+		if w := callRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || r.ID == "getImportDigests" || slices.Contains(adminOnly, r.ID)) {
 			t.Errorf("%s %s as a viewer: %d", r.Method, r.Path, w.Code)
 		}
 	}

@@ -49,6 +49,7 @@ const wellFormedRequests = `
 	silenceProblem {"duration_seconds":60}
 	moveVolume {"node":"absent"}
 	startMaintenance {"duration_seconds":60}
+	beginImport {"source":"disk"}
 	joinCluster {"token":"absent"}`
 
 type openAPISchema struct {

@@ -81,7 +81,8 @@ func (t simTurn) checkUploaded(c *modelCopy) {
 // checkDisk reads a volume or snapshot through its gateway.
 func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
 	excused := c.mayFail() || c.site.impaired()
-	err := s.persist(c.site, either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) error {
+	err := s.persist(c.site, either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) (err error) {
+		defer func() { endPass(ctx, client, c.id, err) }()
 		return client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
 			got = modelImage{}
 			return diskimage.Each(ctx, disk, func(chunk diskimage.Chunk) error {

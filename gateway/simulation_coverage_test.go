@@ -26,6 +26,8 @@ var exemptRoutes = map[string]string{
 	"uploadVolume":   "a replica sends it when its journal fills",
 	"checkPin":       "a step of changeVolume between nodes",
 	"writeChunk":     "a step of importImage between nodes",
+	"startPass":      "a step of beginImport between nodes",
+	"applyDelta":     "a step of importImage between nodes",
 	"snapshotStep":   "a step of createGroupSnapshot between nodes",
 	"fenceVolume":    "a step of detachVolume between nodes",
 	"repointStep":    "a step of repointBucket between nodes",

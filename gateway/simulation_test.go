@@ -106,7 +106,7 @@ func siteActions() []simAction {
 }
 
 func copyActions() []simAction {
-	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions(), hostNameActions())
+	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions(), hostNameActions(), importActions())
 }
 
 func (s *simulation) run() {

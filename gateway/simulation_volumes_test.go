@@ -39,6 +39,7 @@ func creationActions() []simAction {
 			t.expectNew(r.Volume.Name, r.Volume.Protected, either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
 			t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{t.serial}}
 		}},
+		{"beginImport", themeData, atLevel6(func(t simTurn) float64 { return t.room() / 4 }), simTurn.importInPasses},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
 		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
 			v := oneOf(t.simulation, t.mirroredClones()...)

@@ -51,7 +51,7 @@ type ChunkService interface {
 
 // parameters returns the request's fields by their names in the query, which are those in JSON.
 func (r *ImportImage) parameters() map[string]reflect.Value {
-	fields := map[string]reflect.Value{"format": reflect.ValueOf(&r.Format).Elem()}
+	fields := map[string]reflect.Value{"format": reflect.ValueOf(&r.Format).Elem(), "pass": reflect.ValueOf(&r.Pass).Elem()}
 	for field, value := range reflect.ValueOf(&r.Volume).Elem().Fields() {
 		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "name" {
 			fields[name] = value

@@ -17,8 +17,8 @@ import (
 // BeginImport asks for a pass of an import. The pass creates the volume, resumes an interrupted pass,
 // or updates the volume from the same source. It replaces a pass that is still running.
 type BeginImport struct {
-	// Volume is as in ImportImage. Most of its settings apply only if the volume is new.
-	Volume CreateVolume `json:"volume,omitzero"`
+	// CreateVolume is as in ImportImage, but its name is ignored. Most settings apply only to a new volume.
+	CreateVolume
 	// Source names the disk, and DiskID is the identifier in its partition table. Both must be those of
 	// the previous pass, and the disk must not have shrunk, unless NewSource is set.
 	Source      string `json:"source"`
@@ -132,7 +132,7 @@ func applyDelta(s ImportStepService, c request, w http.ResponseWriter) error {
 }
 
 // SendPass completes a pass: it reads the whole disk, and sends the blocks that differ from the
-// volume's. r is the Volume of BeginImport. If sent is not nil, it is called with the size of each
+// volume's. r is the CreateVolume of BeginImport. If sent is not nil, it is called with the size of each
 // piece that has been sent. An error of the disk is a *SourceError.
 func (c *Client) SendPass(ctx context.Context, p ImportPass, r CreateVolume, disk diskimage.Source, sent func(bytes int)) (Volume, error) {
 	reading, stopReading := context.WithCancel(ctx)

@@ -79,6 +79,11 @@ func table() []endpoint {
 
 		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody, strictQuery, propagate),
 		route("GET /v1/volumes/{name}/image?format&since", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), strictQuery),
+		route("POST /v1/volumes/{name}/import", "beginImport", RoleOperator, "Begin a pass that creates a volume, resumes its import or updates it", namedBody(ImportPassService.BeginImport), current, propagate, requires("source")),
+		route("GET /v1/volumes/{name}/import/digests?pass&offset", "getImportDigests", RoleOperator, "Get the digests of a volume's blocks during a pass", bind(importDigests), atOwner, strictQuery),
+		route("DELETE /v1/volumes/{name}/import", "cancelImport", RoleOperator, "Return a volume to the last finished pass of its import", named(ImportPassService.CancelImport), atOwner, refresh, propagate),
+		route("POST /v1/volumes/{name}/import/start", "startPass", RoleAdmin, "Perform the owner's part of beginImport", namedBody(ImportStepService.StartPass), betweenNodes),
+		route("PUT /v1/volumes/{name}/import/delta?pass&records", "applyDelta", RoleAdmin, "Write a part of a pass", raw("application/json", applyDelta), binaryBody, betweenNodes),
 		route("PUT /v1/volumes/{name}/chunk", "writeChunk", RoleAdmin, "Write a part of an import", raw("application/json", writeChunk), binaryBody, betweenNodes),
 		route("GET /v1/volumes/{name}/chunk?offset", "readChunk", RoleAdmin, "Read a part of an export", raw(octetStream, readChunk), betweenNodes),
 

@@ -29,21 +29,21 @@ func (a *Service) BeginImport(ctx context.Context, name string, r api.BeginImpor
 	if err = a.opt.Volumes.Refresh(); err == nil {
 		err = a.opt.Volumes.Require(rules.ImportPasses)
 	}
-	if r.Volume.Name = name; err == nil {
-		r.Volume, err = chooseBlockSize(r.Volume, r.SectorSize)
+	if r.Name = name; err == nil {
+		r.CreateVolume, err = chooseBlockSize(r.CreateVolume, r.SectorSize)
 	}
 	if err == nil {
-		r.Volume.SizeBytes, err = volumeSizeFor(r.Volume, r.SourceBytes)
+		r.SizeBytes, err = volumeSizeFor(r.CreateVolume, r.SourceBytes)
 	}
 	if err != nil {
 		return none, err
 	}
 	state := a.opt.Catalog.State()
-	entry := state.Volume(name)
-	if entry == nil {
+	entry, absent := rules.Find(&state, name)
+	if absent != nil {
 		entry, err = a.createForPasses(ctx, r)
-	} else if err = cmp.Or(rules.AllowPass(entry), checkFixedSettings(entry, r.Volume)); err == nil {
-		err = tryCompletion(&state, entry.ID, r.Volume)
+	} else if err = cmp.Or(rules.AllowPass(entry), checkFixedSettings(entry, r.CreateVolume)); err == nil {
+		err = tryCompletion(&state, entry.ID, r.CreateVolume)
 	}
 	if err != nil {
 		return none, err
@@ -52,13 +52,13 @@ func (a *Service) BeginImport(ctx context.Context, name string, r api.BeginImpor
 }
 
 func (a *Service) createForPasses(ctx context.Context, r api.BeginImport) (*catalog.Volume, error) {
-	entry, err := a.opt.VolumeVerbs.NewEntry(ctx, r.Volume, settings.ForCreate(r.Volume), nil)
+	entry, err := a.opt.VolumeVerbs.NewEntry(ctx, r.CreateVolume, settings.ForCreate(r.CreateVolume), nil)
 	if err != nil {
 		return nil, err
 	}
 	entry.Importer, entry.Protected = a.opt.Catalog.State().Node, false
 	entry.Import = catalog.Import{Updatable: true, Source: r.Source, Pass: uuid.New()}
-	return &entry, a.opt.Volumes.Create(entry, func(s *catalog.State) error { return tryCompletion(s, entry.ID, r.Volume) })
+	return &entry, a.opt.Volumes.Create(entry, func(s *catalog.State) error { return tryCompletion(s, entry.ID, r.CreateVolume) })
 }
 
 // checkFixedSettings refuses a request for what only a new volume can get.
