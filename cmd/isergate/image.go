@@ -182,13 +182,24 @@ func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path stri
 
 func (c *cli) volumeExport() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "export NAME[@SNAPSHOT] FILE", Short: "Write a volume or snapshot to a sparse raw image", Args: cobra.ExactArgs(2),
-		Long: `Write a volume to a sparse raw image on this machine. FILE appears only when it is complete; "-" is
-standard output. For a consistent image of a volume in use, export a snapshot.`,
+		Use: "export NAME[@SNAPSHOT] FILE", Short: "Write a volume or snapshot to a disk image", Args: cobra.ExactArgs(2),
+		Long: `Write a volume to a sparse raw or qcow2 image on this machine. FILE appears only when it is complete;
+"-" is standard output, for a raw image. For a consistent image of a volume in use, export a snapshot.
+
+With --since, only the changes since an earlier snapshot are downloaded. FILE is then a qcow2 image
+whose backing file is the export of that snapshot. Reading it needs all files of the chain, and
+"isergate volume import --follow-backing" or QEMU 5.2 or later.`,
+		Example: `  isergate volume export vm@monday vm.raw
+  isergate volume export vm@monday monday.qcow2 --format qcow2
+  isergate volume export vm@tuesday tuesday.qcow2 --since monday`,
 	}
+	flags := addExportFlags(cmd)
 	force := cmd.Flags().Bool("force", false, "replace FILE if it exists, unless a guest is using it")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		name, path := args[0], args[1]
+		if err := flags.complete(cmd, name, path); err != nil {
+			return err
+		}
 		switch info, err := os.Lstat(path); {
 		case err != nil || path == "-":
 		case !info.Mode().IsRegular():
@@ -196,16 +207,15 @@ standard output. For a consistent image of a volume in use, export a snapshot.`,
 		case !*force:
 			return api.Errorf(api.CodeConflict, "%q exists: choose another name, or replace it with --force", path)
 		}
-		if diskimage.NameContradictsRaw(path) {
-			c.warn(`the image is raw although its name ends in %s: use "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
+		if flags.format == diskimage.Raw && diskimage.NameContradictsRaw(path) {
+			c.warn(`the image is raw although its name ends in %s: use --format qcow2, or "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
 		}
-		if volume, snapshot, isSnapshot := strings.Cut(name, "@"); !isSnapshot {
-			c.announceVolume(ctx, node, name, "up to", dataBytes)
-		} else if _, err := node.Snapshot(ctx, volume, snapshot); err == nil {
-			c.announceVolume(ctx, node, volume, "up to", snapshotBytes)
+		export := c.exportFull
+		if flags.since != "" {
+			export = c.exportSince
 		}
 		before, _ := node.Volume(ctx, name) // the export reports a failure
-		if err := c.exportImage(ctx, node, name, path); err != nil {
+		if err := export(ctx, node, name, path, flags); err != nil {
 			if errors.Is(err, diskimage.ErrInterrupted) {
 				if _, why := node.WhoAmI(ctx); api.CodeOf(why) == api.CodeDenied {
 					err = fmt.Errorf("%w: the token has been revoked, or has expired", err)
