@@ -176,6 +176,33 @@ func TestCopyByHandKeepsThePinOfARestoredClone(t *testing.T) {
 	})
 }
 
+func TestCopyKeepsThePinOfACloneThatWasMadeThere(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v, c := r.family()
+		r.set.Remove(r.mirror)
+		other := r.newEngine(func(*cache.Options) {})
+		there, config := r.restoreOn(other, r.second, c.ID(), cache.RestoreOptions{}), r.config("d")
+		config.Bucket = r.second
+		_, err := there.CreateSnapshot(r.ctx, "d", cache.SnapshotOptions{})
+		r.must(err)
+		made, err := there.Clone(r.ctx, "d", config)
+		r.must(err)
+		r.content[made.ID()] = r.content[c.ID()]
+		r.must(other.Forget(r.ctx, c.ID(), r.second, true))
+		r.purge(c)
+		r.must(v.ReleaseClones(r.ctx))
+		r.write(v, 1)
+		if _, err := volumelog.CatchUp(r.ctx, r.first, r.second, v.ID(), volumelog.Position{}); !errors.Is(err, volumelog.ErrPinNeeded) {
+			t.Errorf("CatchUp: %v", err)
+		}
+		r.rehearse(made.ID(), cache.RestoreOptions{})
+
+		r.must(other.Forget(r.ctx, made.ID(), r.second, true))
+		_, err = volumelog.CatchUp(r.ctx, r.first, r.second, v.ID(), volumelog.Position{})
+		r.must(err)
+	})
+}
+
 func TestPinHoldsThroughAFlattenedClone(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		r.level5.Store(true)

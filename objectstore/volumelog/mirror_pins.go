@@ -134,7 +134,7 @@ func (b *Pair) checkRelease(ctx context.Context, id uuid.UUID, p Pin) error {
 		err = b.checkNotRestored(ctx, p.Clone)
 	}
 	if errors.Is(err, ErrDiverged) || b.Owned != nil && b.Owned(p.Clone) {
-		return fmt.Errorf("its clone %s %w: flatten or purge that clone; a mirror keeps the pin once the upgrade is finalized", p.Clone, ErrPinNeeded)
+		return fmt.Errorf("its clone %s %w: flatten or purge that clone, or its own clones if it is purged; a mirror keeps the pin once the upgrade is finalized", p.Clone, ErrPinNeeded)
 	} else if err != nil && !unreadable(err) && !errors.Is(err, ErrPurged) {
 		return err
 	}

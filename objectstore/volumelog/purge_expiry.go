@@ -247,7 +247,9 @@ func (b expiryBucket) pinnedInParent(ctx context.Context, n *PurgeNote) (bool, e
 // the copy. Only a volume that the source never restored can have lost its fences there.
 func (b *Pair) checkNotRestored(ctx context.Context, id uuid.UUID) error {
 	_, diverged := b.purgedOwner(ctx, id)
-	if !errors.Is(diverged, ErrDiverged) {
+	if errors.Is(diverged, ErrPurged) {
+		return b.checkPurgedAsInSource(ctx, id)
+	} else if !errors.Is(diverged, ErrDiverged) {
 		return diverged
 	}
 	if found, err := Exists(ctx, steady(b.From), id); err != nil {
@@ -260,4 +262,27 @@ func (b *Pair) checkNotRestored(ctx context.Context, id uuid.UUID) error {
 		return diverged
 	}
 	return err
+}
+
+// checkPurgedAsInSource returns ErrDiverged if a volume was restored in the copy, and then purged
+// there. The clones that it has left may be unknown to the source.
+func (b *Pair) checkPurgedAsInSource(ctx context.Context, id uuid.UUID) error {
+	to := steady(b.To)
+	there, err := readTombstone(ctx, to, id)
+	if there == nil {
+		return err
+	}
+	if t, err := readTombstone(ctx, steady(b.From), id); err != nil || t != nil && t.Node == there.Node {
+		return err
+	}
+	for epoch := uint64(0); ; {
+		if epoch, err = laterEpoch(ctx, to, id, epoch); epoch == 0 || err != nil {
+			return err
+		}
+		if fence, err := lastFence(ctx, to, id, epoch); err != nil {
+			return err
+		} else if fence != nil && lineage.EverRestored(fence.Generation) {
+			return fmt.Errorf("%w: node %s has purged the volume there after a restore", ErrDiverged, there.Node)
+		}
+	}
 }
