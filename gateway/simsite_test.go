@@ -230,7 +230,12 @@ func (s *worldSite) start() (err error) {
 			if err != nil {
 				return err
 			}
-			if c.Health != "working" || slices.ContainsFunc(c.Nodes, func(x api.ClusterNode) bool { return !x.Alive || x.State == "joining" }) {
+			pending := func(x api.ClusterNode) bool {
+				successor := func(y api.ClusterNode) bool { return y.Alive && y.Address == x.Address }
+				replaced := x.State == "draining" && slices.ContainsFunc(c.Nodes, successor) // it stays while it has a fenced volume
+				return x.State == "joining" || !x.Alive && !replaced
+			}
+			if c.Health != "working" || slices.ContainsFunc(c.Nodes, pending) {
 				return fmt.Errorf("the cluster is not ready at %s: %+v", n.name, c)
 			}
 		}

@@ -96,6 +96,9 @@ func (t simTurn) revertNode() {
 	if retrySimulated(t.site.redundant) != nil {
 		return
 	}
+	if c, err := n.client.Cluster(t.ctx); err != nil || c.RotatingAuthority { // its end shuts out the image's certificate
+		return
+	}
 	image := n.takeImage()
 	t.as("write").write()
 	time.Sleep(oneOf(t.simulation, time.Second, 5*time.Second)) // writes acknowledged below quorum reach it

@@ -20,7 +20,8 @@ func (t simTurn) revertVolume() {
 			x.session.close()
 		}
 	}
-	time.Sleep(100 * time.Millisecond)
+	// The model tells snapshots apart by name, and two sites would give theirs the same within a second.
+	time.Sleep(either(len(t.c.copies) > 1, time.Second, 100*time.Millisecond))
 	var host *modelSession
 	if t.isLive() && t.chance(0.2) {
 		if x, ok := t.as("login").connect(); ok {
