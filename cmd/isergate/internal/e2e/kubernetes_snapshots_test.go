@@ -53,7 +53,7 @@ func TestLinuxKubernetesGroupSnapshot(t *testing.T) {
 	k.kubectl("label", "pvc", "data", "log", "app=db")
 	k.apply(`{apiVersion: groupsnapshot.storage.k8s.io/v1, kind: VolumeGroupSnapshot, metadata: {name: nightly},
   spec: {source: {selector: {matchLabels: {app: db}}}}}`)
-	k.kubectl("wait", "volumegroupsnapshot/nightly", "--for", "jsonpath={.status.creationTime}", "--timeout", "5m")
+	k.kubectl("wait", "-f", k.dir+"/manifest.yaml", "--for", "jsonpath={.status.creationTime}", "--timeout", "5m") // as in the manual
 	var taken []api.Snapshot
 	if g.get(&taken, "/v1/snapshots"); len(taken) != 2 || taken[0].Group == "" || taken[0].Group != taken[1].Group {
 		t.Fatalf("the gateway has the snapshots %+v", taken)

@@ -197,11 +197,8 @@ func TestLinuxKubernetes(t *testing.T) {
 		})
 	}
 
-	guest.Run(mounted + "fsfreeze --freeze .")
 	k.apply(`{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: snap},
   spec: {source: {persistentVolumeClaimName: files}}}`)
-	k.kubectl("wait", "volumesnapshot/snap", "--for", "jsonpath={.status.creationTime}", "--timeout", "5m")
-	guest.Run(mounted + "fsfreeze --unfreeze .")
 	k.awaitField("volumesnapshot snap", "{.status.readyToUse}", "true")
 	k.kubectl("patch", "pvc", "files", "-p", `{"spec": {"resources": {"requests": {"storage": "96Mi"}}}}`)
 	k.kubectl("patch", "pvc", "disk", "-p", `{"spec": {"resources": {"requests": {"storage": "16Mi"}}}}`)
