@@ -28,27 +28,42 @@ and dynamic VHD images need qemu-img and qemu-nbd, and xz files need xz.
 
 The image is read on this machine, and its holes are skipped. If it has a GPT, that sets the block
 size. The command returns when the whole volume is in the bucket. If it fails or is interrupted, the
-gateway deletes the unfinished volume.`,
+gateway deletes the unfinished volume.
+
+With --update, an interrupted import is kept. Repeating the command resumes it, or updates the volume
+from the same source, and sends only the blocks that differ. The first pass needs --update too. An
+update refuses a volume that is mapped, or that hosts have written since the last pass.`,
 		Example: `  isergate volume import debian.qcow2 golden
   isergate volume import appliance.ova app --disk appliance-disk1.vmdk
   isergate volume import web01.vmdk web01 --follow-backing
+  isergate volume import /dev/vg0/db db --update --allow-in-use
   curl -fL https://example.com/disk.raw.xz | isergate volume import - golden`,
 	}
 	cmd.Flags().StringVar(&options.Format, "format", "", "raw, qcow2, vmdk, vhd, vhdx or vdi; raw imports the bytes unchanged and unchecked (default: detected)")
 	cmd.Flags().BoolVar(&options.FollowBacking, "follow-backing", false, "read the backing files and VMDK extents that a trusted image names")
 	cmd.Flags().BoolVar(&options.AllowInUse, "allow-in-use", false, "read an image that another program is writing; the volume may be inconsistent")
 	cmd.Flags().StringVar(&options.Disk, "disk", "", "`NAME` of the disk in an archive that holds several")
+	update := cmd.Flags().Bool("update", false, "import in passes: create the volume, resume its import, or send it what has changed")
+	newSource := cmd.Flags().Bool("new-source", false, "with --update, accept a source whose host, path or disk identifier has changed, or that has shrunk")
 	flags := addCreateFlags(cmd, "size of the volume (default: that of the image)")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		request := flags.request(args[1])
 		if !cmd.Flags().Changed("block-size") {
 			request.BlockSize = 0 // the gateway chooses
 		}
-		v, err := c.importImage(ctx, node, args[0], options, request)
+		var v api.Volume
+		var err error
+		if *update {
+			v, err = c.importPass(ctx, node, args[0], options, request, *newSource)
+		} else if *newSource {
+			err = api.Errorf(api.CodeInvalid, "--new-source needs --update")
+		} else {
+			v, err = c.importImage(ctx, node, args[0], options, request)
+		}
 		if err != nil {
 			return err
 		}
-		if request.BlockSize == 0 && v.BlockSize != int32(flags.block) {
+		if request.BlockSize == 0 && !*update && v.BlockSize != int32(flags.block) {
 			c.note("block size set to %d, the sector size of the image's GPT", v.BlockSize)
 		}
 		return c.printNewVolume(ctx, node, v, "imported", nil)
@@ -73,7 +88,7 @@ func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o 
 	if what := image.Resembles(); what != "" {
 		c.warn("the image looks like %s, and --format raw imports its bytes unchanged", what)
 	}
-	source, stop := c.imageProgress("import "+r.Name, "waiting for the upload to the bucket", image, image.Streamed())
+	source, stop := c.importProgress(ctx, node, r.Name, image, image.Streamed())
 	defer stop()
 	body, w := io.Pipe()
 	sent := make(chan error, 1)
@@ -130,14 +145,9 @@ func imageError(path string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// imageProgress prints how far a disk has been read, and at its end what remains to be done. The
-// size of a streamed disk is not known before that.
-func (c *cli) imageProgress(what, remains string, s diskimage.Source, streamed bool) (_ diskimage.Source, stop func()) {
-	total := s.Size()
-	if streamed {
-		total = 0
-	}
-	report, stop := c.imageMeter(what, remains, total)
+// imageProgress prints how far a disk has been read, and at its end what remains to be done.
+func (c *cli) imageProgress(what, remains string, s diskimage.Source) (_ diskimage.Source, stop func()) {
+	report, stop := c.imageMeter(what, remains, s.Size())
 	return diskimage.WithProgress(s, func(off int64) { report(off, s.Size()) }), stop
 }
 
@@ -171,7 +181,7 @@ func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path stri
 		}
 	}
 	return node.ExportImage(ctx, name, func(s diskimage.Source) error {
-		s, stop := c.imageProgress(what, remains, s, false)
+		s, stop := c.imageProgress(what, remains, s)
 		defer stop()
 		if path == "-" {
 			return diskimage.WriteRaw(ctx, c.stdout, s)

@@ -293,6 +293,9 @@ func originOf(o *api.Origin) string {
 }
 
 func printLineage(w io.Writer, v api.Volume) {
+	if v.Import != nil {
+		row(w, "Import", importSummary(v.Import))
+	}
 	if v.Origin != nil {
 		row(w, "Origin", originOf(v.Origin))
 	}

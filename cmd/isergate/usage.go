@@ -23,7 +23,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 	"isergate volume": {
 		{"Lifecycle", "create list show set resize rename label delete undelete"},
 		{"Host access", "attach detach attachments"},
-		{"Copies and images", "revert clone flatten rollback import export"},
+		{"Copies and images", "revert clone flatten rollback import cancel-import export"},
 		{"Cache and bucket", "wait prefetch gc"},
 		{"Cluster", "move release"},
 		{"Recovery", "restore verify repair accept-loss unreserve"},

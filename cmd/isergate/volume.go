@@ -19,7 +19,7 @@ import (
 
 func (c *cli) volume() *cobra.Command {
 	return group("volume", "Create, change, protect and restore volumes", c.volumeCreate(), c.volumeList(), c.volumeCoverage(), c.volumeShow(), c.volumeResize(), c.volumeRename(), c.volumeMove(), c.volumeRelease(), c.volumeLabel(), c.volumeDelete(),
-		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeExport(),
+		c.volumeSet(), c.volumePrefetch(), c.volumeWait(), c.volumeGC(), c.volumeVerify(), c.volumeRepair(), c.volumeAcceptLoss(), c.volumeUnreserve(), c.volumeRestore(), c.volumeImport(), c.volumeCancelImport(), c.volumeExport(),
 		c.volumeClone(), c.volumeFlatten(), c.volumeRevert(), c.volumeRollback(), c.volumeHistory(), c.volumeAttach(), c.volumeDetach(), c.volumeAttachments(), c.volumeUndelete())
 }
 

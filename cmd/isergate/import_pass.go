@@ -1,0 +1,131 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/diskimage"
+)
+
+// importPass is importImage with --update.
+func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o diskimage.LoadOptions, r api.CreateVolume, newSource bool) (none api.Volume, _ error) {
+	if _, err := node.WhoAmI(ctx); err != nil { // opening may take minutes and use up a pipe
+		return none, err
+	}
+	image, err := c.loadImage(ctx, path, r.Name, o)
+	if err != nil {
+		return none, err
+	}
+	defer image.Close()
+	if what := image.Resembles(); what != "" {
+		c.warn("the image looks like %s, and --format raw imports its bytes unchanged", what)
+	}
+	label, disk, err := diskimage.ReadLabel(ctx, image)
+	if err != nil {
+		return none, imageError(path, err)
+	}
+	begin := api.BeginImport{CreateVolume: r, Source: sourceName(path, o.Disk), DiskID: label.ID, SectorSize: label.SectorSize, SourceInUse: o.AllowInUse, NewSource: newSource}
+	if !image.Streamed() {
+		begin.SourceBytes = disk.Size()
+	}
+	stop := c.progress(func() string { return "import " + r.Name + ": checking the volume" })
+	pass, err := node.BeginImport(ctx, r.Name, begin)
+	if stop(); err != nil {
+		return none, err
+	}
+
+	var sent atomic.Int64
+	disk, stop = c.importProgress(ctx, node, r.Name, disk, image.Streamed())
+	v, err := node.SendPass(ctx, pass, r, disk, func(n int) { sent.Add(int64(n)) })
+	if stop(); err != nil {
+		if failed := (*api.SourceError)(nil); errors.As(err, &failed) {
+			err = imageError(path, failed.Err)
+		}
+		c.warn("volume %s cannot be used until a pass has finished: repeat the command to resume", r.Name)
+		return none, err
+	}
+	c.note("read %s and sent %s", size(disk.Size()), size(sent.Load()))
+	if o.AllowInUse {
+		c.warn("the source may have changed while it was read: stop the guest, and repeat the command without --allow-in-use")
+	}
+	return v, nil
+}
+
+// importProgress prints how far a disk has been read, and then how much of it the gateway has yet to
+// upload. The size of a streamed disk is not known in advance.
+func (c *cli) importProgress(ctx context.Context, node *api.Client, name string, s diskimage.Source, streamed bool) (_ diskimage.Source, stop func()) {
+	prefix, total := "import "+name+": ", s.Size()
+	if streamed {
+		total = 0
+	}
+	var done atomic.Int64
+	var finished atomic.Bool
+	ctx, cancel := context.WithCancel(ctx)
+	stopMeter := c.meter(func() reading {
+		if !finished.Load() {
+			return readingOf(prefix, api.Operation{Done: done.Load(), Total: total, Unit: "bytes"})
+		}
+		const waiting = "waiting for the upload to the bucket"
+		if v, err := node.Volume(ctx, name); err == nil && v.DirtyBytes > 0 { // the import itself reports a failure
+			return backlog(prefix+waiting+", "+size(v.DirtyBytes), v.DirtyBytes)
+		}
+		return reading{text: prefix + waiting}
+	})
+	report := func(off int64) {
+		done.Store(off)
+		finished.Store(off == s.Size())
+	}
+	return diskimage.WithProgress(s, report), func() { cancel(); stopMeter() }
+}
+
+// sourceName tells the disks of different machines apart. It keeps symbolic links, because a device's
+// stable name is one.
+func sourceName(path, member string) string {
+	if path == "-" {
+		path = "standard input"
+	} else if absolute, err := filepath.Abs(path); err == nil {
+		host, _ := os.Hostname() // the path alone will do
+		path = host + ":" + absolute
+	}
+	if member != "" {
+		path += " (" + member + ")"
+	}
+	return path
+}
+
+func (c *cli) volumeCancelImport() *cobra.Command {
+	return &cobra.Command{
+		Use: "cancel-import NAME", Short: "Return a volume to the last finished pass of its import", Args: cobra.ExactArgs(1),
+		Long: `Stop "volume import --update", discard what its unfinished pass has written, and make the volume
+usable again. To give up a first pass, delete the volume instead.`,
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			v, err := node.CancelImport(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			return c.done("Volume %s has no unfinished import.", v.Name)
+		}),
+	}
+}
+
+// importSummary describes the last pass of a volume's import.
+func importSummary(i *api.VolumeImport) string {
+	text := "no pass has finished"
+	if i.Snapshot != "" {
+		text = "last pass in snapshot " + i.Snapshot
+	}
+	if i.Source != "" {
+		text += fmt.Sprintf(", from %q", i.Source)
+	}
+	if i.SourceInUse {
+		text += "; the source was in use, so the disk may be inconsistent"
+	}
+	return text
+}
