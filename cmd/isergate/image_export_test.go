@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -76,8 +77,10 @@ func TestIncrementalExportMistakes(t *testing.T) {
 // withoutSince returns the address of a proxy that refuses the parameter since, as older gateways do.
 func withoutSince(t *testing.T, gateway string) string {
 	proxy := &httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "localhost" },
-		Transport: &http.Transport{DisableKeepAlives: true, Dial: func(_, _ string) (net.Conn, error) { return net.Dial("unix", gateway[len("unix:"):]) }},
+		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "localhost" },
+		Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+			return net.Dial("unix", gateway[len("unix:"):])
+		}},
 	}
 	listener, err := net.Listen("unix", gateway[len("unix:"):]+"2")
 	if err != nil {
