@@ -41,7 +41,7 @@ func TestLinuxChartSettings(t *testing.T) {
 		// By default, and after an upgrade that reuses values, the chart needs no further CRD.
 		{"snapshots.default=true", "CSIVolumeGroupSnapshot=false", "groupsnapshot.storage cbt.storage tokenreviews"},
 		{"snapshots.groups=null,snapshots.metadata=null,sidecars.snapshotMetadata=null", "CSIVolumeGroupSnapshot=false", "groupsnapshot.storage cbt.storage"},
-		{"snapshots.groups=true", "CSIVolumeGroupSnapshot=true VolumeGroupSnapshotClass", "cbt.storage is-default-class"},
+		{"snapshots.groups=true", "CSIVolumeGroupSnapshot=true --resync-period VolumeGroupSnapshotClass", "cbt.storage is-default-class"},
 		{"snapshots.metadata.enabled=true,snapshots.metadata.tlsSecretName=own,snapshots.metadata.caCert=-----BEGIN CERTIFICATE-----",
 			`"own" LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t csi-snapshot-metadata:`, "kubernetes.io/tls groupsnapshot.storage"},
 		{"openshift=true", "scc:privileged runAsNonRoot serviceAccount:", "runAsUser runAsGroup"},

@@ -88,6 +88,9 @@ spec:
             - --handle-volume-inuse-error=false
             {{- else if eq $name "snapshotter" }}
             - --feature-gates=CSIVolumeGroupSnapshot={{ $.Values.snapshots.groups | default false }}
+            {{- if $.Values.snapshots.groups }}
+            - --resync-period=20s # otherwise a group's members may stay unready for 15 minutes after their upload
+            {{- end }}
             {{- end }}
           {{- if $.Values.probes }}
           {{- include "isergate.sidecarProbe" (add 29801 $i) | nindent 10 }}
