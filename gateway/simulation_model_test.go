@@ -198,7 +198,9 @@ func (v *modelVolume) fenceOthers(by *modelSite, b *modelBucket) {
 func (v *modelVolume) damage(b *modelBucket) {
 	*v.in(b) = modelStored{damaged: true}
 	for _, c := range v.copies {
-		c.damaged = c.damaged || c.bucket == b
+		if c.bucket == b {
+			c.damaged, c.past = true, nil // writes that are uploaded again may be one step of the history
+		}
 	}
 }
 

@@ -292,6 +292,9 @@ func (t *theft) bringBack() {
 				return err
 			}
 			for _, r := range gone { // some were lost before the theft
+				if slices.ContainsFunc(t.disks, func(d keptDisk) bool { return d.volume.UUID == r.Volume && d.volume.Bucket != bucket }) {
+					continue // an old copy, such as that of a former mirror
+				}
 				r.As, r.Force = t.newName("restored"), true
 				t.tracef("restore %s: %v", r.Volume, errorOf(c.RestoreVolume(ctx, r)))
 			}
