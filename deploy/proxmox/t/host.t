@@ -1,6 +1,6 @@
 #!/usr/bin/perl -T
 # The plugin with the kernel's initiator and multipathd, against three nodes. It changes the host, so
-# run it only in the guest of TestLinuxProxmox. The argument after the token names a part.
+# run it only in the guest of TestLinuxProxmox or TestLinuxRecipes. The argument after the token names a part.
 
 use v5.36;
 
@@ -252,6 +252,21 @@ $parts{cycles} = sub ($rounds, $nodes) {
     free($resident, $disk);
     has_disks(0, 'at the end');
     is_deeply(volumes(), [], 'no volume is left');
+};
+
+$parts{'history-disk'} = sub {
+    $CONFIG->{'isergate-history'} = 3600;
+    is(alloc(100), 'vm-100-disk-0', 'a disk with history');
+};
+
+# The plugin's share of "qm start", "qm shutdown" and "qm disk rescan", for TestLinuxRecipes.
+$parts{qm} = sub ($command, @rest) {
+    my @disks = map { $_->{volid} } $PLUGIN->list_images('gw', $CONFIG, $rest[-1])->@*;
+    ok(@disks, "the guest has @disks");
+    for my $name (map { s/\Agw://r } @disks) {
+        activate($name) if $command eq 'start';
+        deactivate($name) if $command eq 'shutdown';
+    }
 };
 
 $parts{$part}->(@arguments);

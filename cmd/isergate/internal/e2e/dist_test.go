@@ -148,9 +148,8 @@ qemu-io -f raw -c "write -P 0xa5 0 1M" -c flush -c "read -P 0xa5 0 1M" iscsi://$
 
 // systemdLibrary starts each script of debUnderSystemd. systemd is process 1 of its own PID and
 // mount namespaces; the initiator stays outside them.
-const systemdLibrary = `
+const systemdLibrary = insideSystemd + `
 target=iqn.2026-01.com.example:packaged portal=127.0.0.1:3260 config=/etc/isergate/isergate.yaml
-inside() { nsenter -t "$(pgrep -ox systemd)" -p -m "$@"; }
 property() { inside systemctl show -P "$1" isergate; }
 # The guest's other packages are unpacked, so dpkg does not know them.
 install_deb() { inside dpkg --force-depends -i /root/isergate.deb; }
@@ -158,6 +157,17 @@ verify() { dd if=$(disk tcp $target) bs=1M count=2 iflag=direct status=none | cm
 logged() { inside journalctl -u isergate | grep "$1"; }
 trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; inside journalctl -n 60; }' EXIT
 `
+
+const insideSystemd = `
+inside() { nsenter -t "$(pgrep -ox systemd)" -p -m "$@"; }
+`
+
+// startSystemd runs systemd in namespaces of its own, with a copy of the present mounts.
+const startSystemd = `
+systemd-machine-id-setup # a first boot would enable every unit, iscsid too
+rm -r /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants/*udev*
+env -u BASH_ENV container=lab setsid unshare -pfm --mount-proc /lib/systemd/systemd --unit=basic.target </dev/null >/dev/null 2>&1 &
+until_true 120 inside systemctl is-active basic.target`
 
 // bootSystemd boots a guest that runs systemd and has the package in /root.
 func bootSystemd(t *testing.T, deb string) *labtest.Guest {
@@ -171,11 +181,7 @@ func bootSystemd(t *testing.T, deb string) *labtest.Guest {
 	g.Run(systemdLibrary + `
 mount /dev/vdb /var/lib
 mkdir -p /var/lib/{dpkg,iscsi}
-touch /var/lib/dpkg/status
-systemd-machine-id-setup # a first boot would enable every unit, iscsid too
-rm -r /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants/*udev*
-env -u BASH_ENV container=lab setsid unshare -pfm --mount-proc /lib/systemd/systemd --unit=basic.target </dev/null >/dev/null 2>&1 &
-until_true 120 inside systemctl is-active basic.target`)
+touch /var/lib/dpkg/status` + startSystemd)
 	return g
 }
 
