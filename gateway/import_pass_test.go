@@ -537,3 +537,29 @@ func TestRebuildKeepsAnUnfinishedPassUnusable(t *testing.T) {
 		s.mustHold("v", first)
 	})
 }
+
+func TestDigestsFollowAMirrorSwitch(t *testing.T) {
+	runWorld(t, 11, func(w *simWorld) {
+		s, mirror := newPassSite(w, siteOptions{}, 32), w.newBucket("second")
+		t, ctx, c := s.t, s.ctx, s.via
+		noError(t, errorOf(c.AddMirror(ctx, api.AddMirror{Name: "m", URL: mirror.url, ChangeMirror: api.ChangeMirror{DeleteAfterSeconds: new(0.0)}})))
+		s.mustPass()
+		s.scribble(0, 1)
+		s.mustPass()
+		time.Sleep(20 * time.Minute)
+		if got, want := digestKeys(mirror), digestKeys(s.bucket); !slices.Equal(got, want) || len(want) != 2 {
+			t.Fatalf("the mirror has the digests %v, and its source %v", got, want)
+		}
+		s.scribble(0, 1)
+		s.scribble(len(s.disk)-1, 1)
+		s.resetCounts()
+		noError(t, errorOf(s.pass(func() error { return errorOf(c.SwitchToMirror(ctx, "m", api.SwitchToMirror{})) })))
+		if s.mustHold("v", s.disk); s.sent.Load() > 3*passBlock {
+			t.Fatalf("the pass has sent %d bytes", s.sent.Load())
+		}
+		all, err := c.Operations(ctx)
+		if !slices.ContainsFunc(all.Items, func(op api.Operation) bool { return op.Kind == "repoint" && op.Done == 1 && op.Total == 1 }) {
+			t.Fatalf("the switch has reported no progress: %+v (%v)", all.Items, err)
+		}
+	})
+}
