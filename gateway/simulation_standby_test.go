@@ -5,8 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // modelHandover is an attempt to hand a site over. Its copies do not change once they are gone.
@@ -227,7 +230,11 @@ func (t simTurn) checkNamed(b *modelBucket, arrivals []*modelArrival, result api
 		if strings.Contains(said, a.name) || strings.Contains(said, a.id) {
 			continue
 		}
-		deletedThere := slices.ContainsFunc(a.possibleOwners(b), func(c *modelCopy) bool { return c.leaving })
+		deleters := a.possibleOwners(b)
+		if record, _ := volumelog.ReadDeletion(t.ctx, b.shared.raw(), uuid.MustParse(a.id)); record != nil && was.bucket != b {
+			deleters = a.copies // a mirror may have a deletion, and not yet the restore that followed
+		}
+		deletedThere := slices.ContainsFunc(deleters, func(c *modelCopy) bool { return c.leaving })
 		cutOff := slices.Contains(t.site.outages, b) || t.site.faulty != nil
 		blind := cutOff && strings.Contains(said, "cannot search the bucket")
 		elsewhere := was.bucket != b && strings.Contains(said, "in other buckets, which a promotion leaves out")
