@@ -272,7 +272,7 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID
 		}
 	}
 	if owner == nil {
-		return fmt.Errorf("%w: no online node holds a lease: cannot create volume %s", meta.ErrRefused, v.Name)
+		return fmt.Errorf(`%w: no node can take a new volume, because each is offline or draining: see "isergate cluster list"`, meta.ErrRefused)
 	}
 	v.Placement, owner.slow = []uuid.UUID{owner.ID}, false // it has to be among the chosen
 	for _, x := range all.choose(s, v, &meta.Configuration{Owner: owner.ID}) {

@@ -285,6 +285,15 @@ func (t *theft) overwrite(id string) {
 // bringBack does what security.md tells an administrator to do, and compares each disk.
 func (t *theft) bringBack() {
 	t.tracef("the administrator brings everything back")
+	t.must("undraining", func(ctx context.Context, c *api.Client) error {
+		cluster, err := c.Cluster(ctx)
+		for _, n := range cluster.Nodes {
+			if err == nil && n.Alive && n.State == "draining" {
+				err = c.ChangeNode(ctx, n.ID, api.ChangeNode{State: "up"})
+			}
+		}
+		return err
+	})
 	t.must("restoring and undeleting", func(ctx context.Context, c *api.Client) error {
 		for _, bucket := range t.homes() {
 			gone, err := c.Restorable(ctx, bucket)
