@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"os"
 	"strings"
 	"sync"
 
@@ -66,6 +67,9 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 	} else if f.format == diskimage.Qcow2 {
 		return err
 	}
+	if err := diskimage.CheckReplace(path, f.format, origin.SnapshotUUID); err != nil && path != "-" {
+		return api.Errorf(api.CodeConflict, "%w", err)
+	}
 	if f.format == diskimage.Qcow2 {
 		return node.ExportPieces(ctx, exact, func(p diskimage.Pieces) error {
 			report, stop := c.imageMeter("export "+name, "syncing the file", p.Size)
@@ -97,7 +101,9 @@ func (c *cli) exportSince(ctx context.Context, node *api.Client, name, path stri
 		return err
 	}
 	since, err := node.Snapshot(ctx, volume, f.since)
-	if api.CodeOf(err) == api.CodeNotFound {
+	if _, absent := os.Stat(f.since); api.CodeOf(err) == api.CodeNotFound && absent == nil {
+		return api.Errorf(api.CodeInvalid, "--since takes a snapshot, and %q is a file: name the snapshot that it holds", f.since)
+	} else if api.CodeOf(err) == api.CodeNotFound {
 		return fmt.Errorf("%w; if it was deleted, start a new chain with a full export", err)
 	} else if err != nil {
 		return err
@@ -108,6 +114,9 @@ func (c *cli) exportSince(ctx context.Context, node *api.Client, name, path stri
 	backing, err := c.earlierExport(path, f.backing, since)
 	if err != nil {
 		return err
+	}
+	if err := diskimage.CheckReplace(path, f.format, s.UUID); err != nil {
+		return api.Errorf(api.CodeConflict, "%w", err)
 	}
 	began, stopWaiting := false, sync.OnceFunc(c.progress(func() string { return "export " + name + ": comparing the snapshots" }))
 	defer stopWaiting()

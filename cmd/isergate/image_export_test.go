@@ -47,11 +47,18 @@ func TestIncrementalExportMistakes(t *testing.T) {
 		"clone@tue ./new --since mon":               "found no export of clone@mon",
 		"db@wed ./new --since tue --backing ./mon":  `export of "db@mon"`,
 		"db@wed ./new --since tue --backing ./live": "live volume",
+		"db@wed ./new --since ./tue":                "takes a snapshot",
 		"db@wed ./mon --since tue --force":          "would replace",
 	} {
 		refused(exitUsage, line, text)
 	}
 	refused(exitFailed, "db@wed ./tue --since mon", "--force")
+	for _, line := range []string{"db@wed ./mon --format qcow2", "db@mon ./mon", "db ./mon --format qcow2"} {
+		refused(exitFailed, line+" --force", "is the backing file of")
+	}
+	s.ok(in("volume export db@mon ./mon --format qcow2 --force")) // it repairs a damaged file
+	s.ok(in("volume export db@wed ./wed.raw --since tue"), "is qcow2 although")
+	refused(exitFailed, "db@wed ./tue --since mon --force", "is the backing file of")
 	s.ok(in("volume export db@wed ./unchecked --since tue --backing ./disk"), "does not record its snapshot")
 
 	current := s.api

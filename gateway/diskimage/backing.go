@@ -26,14 +26,37 @@ type Backing struct {
 // FindExport returns the file next to overlay that is an export of the snapshot with a UUID. It
 // returns an empty path if there is none.
 func FindExport(overlay, snapshot string) (string, error) {
-	dir, _ := filepath.Split(overlay)
+	// CheckBacking reports the faults of the file that is found.
+	return findNextTo(overlay, func(_ string, e exportInfo) bool { return e.origin.SnapshotUUID == snapshot })
+}
+
+// CheckReplace fails if an incremental export next to path is backed by that file, unless the new
+// file has the same format and snapshot UUID.
+func CheckReplace(path, format, snapshot string) error {
+	old, err := os.Stat(path)
+	if err != nil { // usually there is none
+		return nil
+	}
+	overlay, _ := findNextTo(path, func(file string, e exportInfo) bool { // a directory may be writable but not readable
+		backing, err := os.Stat(pathFrom(file, e.backing.name))
+		same := snapshot != "" && e.backing.snapshot == snapshot && e.backing.format == format
+		return err == nil && os.SameFile(backing, old) && !same
+	})
+	if overlay == "" {
+		return nil
+	}
+	return invalidf("%q is the backing file of %q, which would then hold wrong data: choose another name, or delete the later files of the chain first", path, overlay)
+}
+
+// findNextTo returns the first matching export in the directory of path, or an empty path.
+func findNextTo(path string, matches func(file string, e exportInfo) bool) (string, error) {
+	dir, _ := filepath.Split(path)
 	entries, err := os.ReadDir(dir + ".")
 	for _, entry := range entries {
 		if !entry.Type().IsRegular() || strings.HasPrefix(extension(entry.Name()), ".partial-") {
 			continue
 		}
-		// CheckBacking reports the faults of the file that is found.
-		if e, _, _ := inspectFile(dir+entry.Name(), ""); e.origin != nil && e.origin.SnapshotUUID == snapshot {
+		if e, _, _ := inspectFile(dir+entry.Name(), ""); e.origin != nil && matches(dir+entry.Name(), e) {
 			return dir + entry.Name(), nil
 		}
 	}
@@ -115,7 +138,7 @@ func (b *Backing) checkChain(path string, e exportInfo, info fs.FileInfo) error 
 			err = e.checkOrigin(next.snapshot)
 		}
 		if err != nil {
-			return fmt.Errorf("its backing file %q: %w", path, err)
+			return fmt.Errorf("its backing file %q: %w; put that file back, or start a new chain with a full export", path, err)
 		} else if e.modified {
 			b.warnf("the backing file %q has been modified since its export, so the chain may be invalid", path)
 		}
