@@ -54,7 +54,7 @@ func (c *cli) tokenCreate() *cobra.Command {
 		Long: `Create an API token and print its secret. Only a hash is stored, so it cannot be shown again.
 
 A viewer reads. An operator also manages volumes, targets and ACLs, and drains nodes. An admin also
-manages tokens, membership, buckets, restores and exports, and reads the audit log.
+manages tokens, membership, buckets, restores and the configuration, and reads the audit log.
 
 With --prefix, the token manages only the volumes whose names begin with it, with their snapshots and
 attachments. It sees nothing else.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -29,22 +30,21 @@ does not count toward --keep.`,
 		switch _, err := path.Match(*pattern, ""); {
 		case err != nil || *pattern == "":
 			return api.Errorf(api.CodeInvalid, "invalid --match %q: use a pattern such as 'backup-*'", *pattern)
+		case !cmd.Flags().Changed("keep"):
+			return api.Errorf(api.CodeInvalid, "--keep is missing: give the number of snapshots to keep")
 		case *keep < 1:
 			return api.Errorf(api.CodeInvalid, "invalid --keep %d: keep at least 1 snapshot", *keep)
 		case len(volumes) == 0:
 			return api.Errorf(api.CodeInvalid, "invalid volumes %q: use VOLUME[,VOLUME...]", args[0])
 		}
-		pruned := []api.Snapshot{}
-		var failures error
-		for _, volume := range volumes {
-			all, err := node.Snapshots(ctx, volume)
-			surplus := surplusSnapshots(all, *pattern, *keep)
-			if err == nil && !*dryRun {
-				surplus, err = deleteUnmapped(ctx, node, surplus)
-			}
-			pruned, failures = append(pruned, surplus...), errors.Join(failures, err)
+		pruned, err := c.planPrune(ctx, node, volumes, *pattern, *keep)
+		if err != nil {
+			return err
 		}
-		return errors.Join(failures, c.print(pruned, func(w io.Writer) {
+		if !*dryRun {
+			pruned, err = deleteUnmapped(ctx, node, pruned)
+		}
+		return errors.Join(err, c.print(pruned, func(w io.Writer) {
 			outcome := "deleted"
 			if *dryRun {
 				outcome = "would be deleted"
@@ -57,12 +57,40 @@ does not count toward --keep.`,
 	return cmd
 }
 
+// planPrune returns the snapshots to delete. It finds a mistake in the request before any is deleted.
+func (c *cli) planPrune(ctx context.Context, node *api.Client, volumes []string, pattern string, keep int) ([]api.Snapshot, error) {
+	caller, err := node.WhoAmI(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if caller.Role == api.RoleSnapshotter && !strings.HasPrefix(pattern, api.FrozenPrefix) {
+		return nil, api.Errorf(api.CodeForbidden, "a snapshotter deletes only its own snapshots: use a pattern that begins with %q", api.FrozenPrefix)
+	}
+	surplus := []api.Snapshot{}
+	for _, volume := range volumes {
+		all, err := node.Snapshots(ctx, volume)
+		if err != nil {
+			return nil, fmt.Errorf("nothing was deleted: %w", err)
+		}
+		if !slices.ContainsFunc(all, func(s api.Snapshot) bool { return matchesPattern(pattern, s) }) {
+			c.note("no snapshot of volume %s matches %q; the pattern covers the whole name", volume, pattern)
+		}
+		surplus = append(surplus, surplusSnapshots(all, pattern, keep)...)
+	}
+	return surplus, nil
+}
+
+func matchesPattern(pattern string, s api.Snapshot) bool {
+	matches, _ := path.Match(pattern, s.Name) // the command has checked the pattern
+	return matches
+}
+
 // surplusSnapshots returns the matching snapshots that are older than the latest keep undamaged
 // ones. It relies on the order of the list, oldest first, and not on names or clocks.
 func surplusSnapshots(all []api.Snapshot, pattern string, keep int) (surplus []api.Snapshot) {
 	for _, s := range slices.Backward(all) {
-		switch matches, _ := path.Match(pattern, s.Name); {
-		case !matches || s.Deleted || s.Schedule != "":
+		switch {
+		case !matchesPattern(pattern, s) || s.Deleted || s.Schedule != "":
 		case keep > 0:
 			if s.Damage == "" {
 				keep--
@@ -77,7 +105,8 @@ func surplusSnapshots(all []api.Snapshot, pattern string, keep int) (surplus []a
 
 // deleteUnmapped deletes snapshots up to the first failure, and returns the deleted ones. It skips
 // a mapped one, because a scoped token does not see all mappings.
-func deleteUnmapped(ctx context.Context, node *api.Client, all []api.Snapshot) (deleted []api.Snapshot, _ error) {
+func deleteUnmapped(ctx context.Context, node *api.Client, all []api.Snapshot) ([]api.Snapshot, error) {
+	deleted := []api.Snapshot{}
 	for _, s := range all {
 		// By name, because a snapshotter may not delete by UUID.
 		switch err := node.DeleteSnapshot(api.Idempotent(ctx), s.VolumeUUID, s.Name); {

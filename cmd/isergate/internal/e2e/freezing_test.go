@@ -43,11 +43,13 @@ func TestSnapshotPrune(t *testing.T) {
 		g.run("snapshot", "create", "v", name)
 	}
 	g.run("lun", "map", target, "v@b-1")
-	g.fails(exitUsage, "keep at least 1", "snapshot", "prune", "v", "--match", "b-*")
+	g.fails(exitUsage, "--keep is missing", "snapshot", "prune", "v", "--match", "b-*")
+	g.fails(exitUsage, "keep at least 1", "snapshot", "prune", "v", "--match", "b-*", "--keep", "0")
 	g.fails(exitUsage, "invalid --match", "snapshot", "prune", "v", "--keep", "1")
 	g.fails(exitUsage, "invalid --match", "snapshot", "prune", "v", "--keep", "1", "--match", "b-[")
 	mentions(t, g.run("snapshot", "prune", "v", "--match", "b-*", "--keep", "1", "--dry-run"), "v@b-2 would be", "v@b-3 would be")
-	g.fails(exitFailed, "no volume", "snapshot", "prune", "missing,v", "--match", "b-*", "--keep", "2")
+	g.fails(exitFailed, "no volume", "snapshot", "prune", "v,missing", "--match", "b-*", "--keep", "1")
+	g.run("snapshot", "prune", "v", "--match", "b-*", "--keep", "2")
 	if got := strings.Join(g.snapshotNames("v"), " "); got != "manual b-1 b-3 b-4" {
 		t.Errorf("the snapshots are %s", got)
 	}

@@ -45,6 +45,7 @@ function CreateToken() {
         initial="viewer"
         options={{
           viewer: "viewer: reads",
+          snapshotter: "snapshotter: takes frozen snapshots; needs a prefix",
           operator: "operator: manages volumes and targets",
           admin: "admin: also manages tokens, nodes and keys",
         }}
