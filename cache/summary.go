@@ -36,7 +36,7 @@ func (v *Volume) SnapshotSummary() (sum SnapshotSummary) {
 		if s.Deleted {
 			sum.Deleted++
 		}
-		if sum.Clones += len(s.Clones); s.Deleted || s.IsAnchor() {
+		if sum.Clones += len(s.Clones); s.Deleted || s.IsAnchor() || volumelog.MarksUnfinishedImport(*s) {
 			continue
 		}
 		if s.Schedule != "" {

@@ -23,6 +23,7 @@ Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.`,
 			if err != nil {
 				return err
 			}
+			c.warnOfSourceInUse(ctx, node, args[0])
 			return c.print(a, func(w io.Writer) {
 				if printAttachment(w, a); a.HostName != "" {
 					printHostSteps(w, a, false)

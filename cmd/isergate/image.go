@@ -47,6 +47,9 @@ update refuses a volume that is mapped, or that hosts have written since the las
 	newSource := cmd.Flags().Bool("new-source", false, "with --update, accept a source whose host, path or disk identifier has changed, or that has shrunk")
 	flags := addCreateFlags(cmd, "size of the volume (default: that of the image)")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		if *update {
+			c.warnOfIgnoredSettings(ctx, node, args[1], flags.settingFlags) // before request derives further flags
+		}
 		request := flags.request(args[1])
 		if !cmd.Flags().Changed("block-size") {
 			request.BlockSize = 0 // the gateway chooses
@@ -73,10 +76,18 @@ update refuses a volume that is mapped, or that hosts have written since the las
 
 func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o diskimage.LoadOptions, r api.CreateVolume) (api.Volume, error) {
 	// Opening may take minutes and use up a pipe, so look for the likeliest mistakes first.
-	if all, err := node.Volumes(ctx); api.Unreachable(err) {
+	all, err := node.Volumes(ctx)
+	if api.Unreachable(err) {
 		return api.Volume{}, err
-	} else if slices.ContainsFunc(all, func(v api.Volume) bool { return v.Name == r.Name && v.State != "importing" && v.State != "deleting" }) {
-		return api.Volume{}, api.Errorf(api.CodeConflict, "volume %s already exists: choose another name", r.Name)
+	}
+	for _, v := range all {
+		switch {
+		case v.Name != r.Name, v.State == "deleting":
+		case v.Import != nil:
+			return api.Volume{}, api.Errorf(api.CodeConflict, "volume %s already exists: add --update to continue its import, or choose another name", r.Name)
+		case v.State != "importing":
+			return api.Volume{}, api.Errorf(api.CodeConflict, "volume %s already exists: choose another name", r.Name)
+		}
 	}
 	reading, stopReading := context.WithCancel(ctx)
 	defer stopReading()
@@ -220,6 +231,10 @@ whose backing file is the export of that snapshot. Reading it needs all files of
 		if flags.format == diskimage.Raw && diskimage.NameContradictsRaw(path) {
 			c.warn(`the image is raw although its name ends in %s: use --format qcow2, or "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
 		}
+		if flags.format == diskimage.Qcow2 && slices.Contains([]string{".raw", ".img"}, filepath.Ext(path)) {
+			c.warn("the image is qcow2 although its name ends in %s", filepath.Ext(path))
+		}
+		c.warnOfSourceInUse(ctx, node, name)
 		export := c.exportFull
 		if flags.since != "" {
 			export = c.exportSince

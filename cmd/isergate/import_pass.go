@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync/atomic"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/diskimage"
@@ -106,12 +109,41 @@ func (c *cli) volumeCancelImport() *cobra.Command {
 		Long: `Stop "volume import --update", discard what its unfinished pass has written, and make the volume
 usable again. To give up a first pass, delete the volume instead.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			before, _ := node.Volume(ctx, args[0]) // the command itself reports a failure
 			v, err := node.CancelImport(ctx, args[0])
 			if err != nil {
 				return err
 			}
+			if before.Import != nil && before.Import.Unfinished && v.Import != nil {
+				return c.done("Import cancelled. Volume %s is back at snapshot %s.", v.Name, v.Import.Snapshot)
+			}
 			return c.done("Volume %s has no unfinished import.", v.Name)
 		}),
+	}
+}
+
+// warnOfSourceInUse warns before a volume is used whose import lacks a pass from a stopped guest.
+func (c *cli) warnOfSourceInUse(ctx context.Context, node *api.Client, name string) {
+	volume, snapshot, _ := strings.Cut(name, "@")
+	v, _ := node.Volume(ctx, volume) // the command itself reports a failure
+	if i := v.Import; i != nil && i.SourceInUse && !i.Unfinished && (snapshot == "" || snapshot == i.Snapshot) {
+		c.warn("volume %s was imported from a source that was in use, so it may be inconsistent: stop the guest, and repeat the import without --allow-in-use", v.Name)
+	}
+}
+
+// warnOfIgnoredSettings names the flags that apply only to the pass that creates a volume.
+func (c *cli) warnOfIgnoredSettings(ctx context.Context, node *api.Client, name string, f *settingFlags) {
+	var ignored []string
+	f.flags.VisitAll(func(flag *pflag.Flag) {
+		if flag.Changed && !slices.Contains([]string{"protect", "label", "history"}, flag.Name) {
+			ignored = append(ignored, "--"+flag.Name)
+		}
+	})
+	if len(ignored) == 0 {
+		return
+	}
+	if v, err := node.Volume(ctx, name); err == nil && v.Import != nil && v.Import.Snapshot != "" {
+		c.note(`only the first pass applies %s: use "isergate volume set" for a change`, strings.Join(ignored, ", "))
 	}
 }
 

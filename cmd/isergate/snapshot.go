@@ -146,7 +146,8 @@ func allSnapshots(ctx context.Context, node *api.Client) ([]api.Snapshot, error)
 	volumes, err := node.Volumes(ctx)
 	var failures listFailures
 	for _, v := range volumes {
-		if v.State == "importing" || v.State == "deleting" || v.State == "available" && v.Snapshots == (api.VolumeSnapshots{}) {
+		inFirstImport := v.State == "importing" && (v.Import == nil || v.Import.Snapshot == "")
+		if inFirstImport || v.State == "deleting" || v.State == "available" && v.Snapshots == (api.VolumeSnapshots{}) {
 			continue
 		}
 		some, failed := node.Snapshots(ctx, v.UUID)

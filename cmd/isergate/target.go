@@ -141,6 +141,7 @@ there, and that site keeps serving the volume.`,
 		if err != nil {
 			return err
 		}
+		c.warnOfSourceInUse(ctx, node, args[1])
 		return c.print(l, func(w io.Writer) {
 			fmt.Fprintf(w, "Volume %s is LUN %d of %s%s.\n", diskOf(l), l.Number, args[0], readOnlyMark(l.ReadOnly))
 		})

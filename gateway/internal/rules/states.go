@@ -14,7 +14,8 @@ type Action int
 const (
 	Manage Action = iota // change its settings, or include it in work on the whole site
 	Read                 // use its content or its snapshots
-	Modify               // rename, resize or snapshot it
+	ListSnapshots
+	Modify // rename, resize or snapshot it
 	Map
 	Protect
 	HandOver
@@ -35,6 +36,7 @@ type state func(*catalog.Volume) error
 var refusedIn = [...][]state{
 	Manage:         {deleting},
 	Read:           {deleting, importing(waitOrDelete)},
+	ListSnapshots:  {deleting, firstImport(waitOrDelete)},
 	Modify:         {trashed},
 	Map:            {deleting, trashed, rollingBack, importing(waitOrDelete)},
 	Protect:        {deleting, importing(waitOrDelete), rollingBack},

@@ -18,8 +18,8 @@ func TestAllow(t *testing.T) {
 		refused []Action
 	}{
 		{catalog.Volume{Name: "live"}, "", nil},
-		{catalog.Volume{Name: "deleting", Deleting: &catalog.Deletion{}}, api.ReasonInProgress, []Action{Manage, Read, Map, Protect, HandOver, RevertContent, Trash, CheckRecovery, UpdateImport, Record}},
-		{catalog.Volume{Name: "importing", Importer: uuid.New()}, api.ReasonInProgress, []Action{Read, Map, Protect, HandOver, RollBack, RevertContent, Trash, CheckRecovery}},
+		{catalog.Volume{Name: "deleting", Deleting: &catalog.Deletion{}}, api.ReasonInProgress, []Action{Manage, Read, ListSnapshots, Map, Protect, HandOver, RevertContent, Trash, CheckRecovery, UpdateImport, Record}},
+		{catalog.Volume{Name: "importing", Importer: uuid.New()}, api.ReasonInProgress, []Action{Read, ListSnapshots, Map, Protect, HandOver, RollBack, RevertContent, Trash, CheckRecovery}},
 		{catalog.Volume{Name: "updating", Import: catalog.Import{Pass: uuid.New()}}, api.ReasonImportUnfinished, []Action{Read, Map, Protect, HandOver, RollBack, RevertContent, CheckRecovery}},
 		{catalog.Volume{Name: "rollback", Rollback: uuid.New()}, api.ReasonInProgress, []Action{Map, Protect, HandOver, Trash, UpdateImport, Record}},
 		{catalog.Volume{Name: "trashed", Trash: catalog.Trash{Name: "v"}}, api.ReasonVolumeDeleted, []Action{Modify, Map, RollBack, RevertContent, CheckRecovery, UpdateImport}},

@@ -140,13 +140,18 @@ func (a *Node) WithEngine(name string, f func(*cache.Volume) error) (api.Volume,
 }
 
 // WithVolume runs a snapshot verb on a volume of this node, and explains the engine's errors.
-func WithVolume[T any](a *Node, name string, f func(*volume.Volume, *cache.Volume) (T, error)) (none T, _ error) {
+func WithVolume[T any](a *Node, name string, f func(*volume.Volume, *cache.Volume) (T, error)) (T, error) {
+	return WithVolumeFor(a, name, rules.Read, f)
+}
+
+// WithVolumeFor is WithVolume for another action than rules.Read.
+func WithVolumeFor[T any](a *Node, name string, action rules.Action, f func(*volume.Volume, *cache.Volume) (T, error)) (none T, _ error) {
 	v, err := a.VolumeByName(name)
 	if err != nil {
 		return none, err
 	}
 	engine, err := v.Served()
-	if err = cmp.Or(rules.Allow(v.Entry(), rules.Read), err); err != nil {
+	if err = cmp.Or(rules.Allow(v.Entry(), action), err); err != nil {
 		return none, err
 	}
 	out, err := f(v, engine)

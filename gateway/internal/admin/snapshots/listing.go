@@ -52,7 +52,7 @@ func volumesToSearch(s *catalog.State, scope api.Scope, f api.SnapshotFilter) (v
 	first, _, _ := strings.Cut(f.After, "@")
 	for i := range s.Volumes {
 		switch v := &s.Volumes[i]; {
-		case only != nil && v != only, !scope.Includes(v.GivenName()), !rules.Allows(v, rules.Read):
+		case only != nil && v != only, !scope.Includes(v.GivenName()), !rules.Allows(v, rules.ListSnapshots):
 		case v.ID.String() >= first && (len(f.Labels) == 0 || labelled[v.ID]):
 			volumes = append(volumes, v)
 		}

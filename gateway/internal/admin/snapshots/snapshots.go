@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -65,8 +66,9 @@ func (a *Service) describeSnapshot(v *volume.Volume, s cache.Snapshot) api.Snaps
 
 // Snapshots implements api.SnapshotService.
 func (a *Service) Snapshots(_ context.Context, name string) ([]api.Snapshot, error) {
-	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) ([]api.Snapshot, error) {
+	return base.WithVolumeFor(a.opt.Node, name, rules.ListSnapshots, func(v *volume.Volume, _ *cache.Volume) ([]api.Snapshot, error) {
 		all, err := v.Snapshots()
+		all = slices.DeleteFunc(all, func(s cache.Snapshot) bool { return s.Schedule == volumelog.UnfinishedImportSchedule })
 		state := a.opt.Catalog.State()
 		return volume.APISnapshots(&state, v.Entry(), all), err
 	})
