@@ -175,7 +175,8 @@ func (n *Node) claim() {
 		next = n.heir
 	} else if n.out.Halted != nil || !n.cfg.mayOwn(n.id, n.state.Incarnation) {
 		others := slices.DeleteFunc(slices.Clone(n.cfg.InSync), func(m Member) bool { return m.Node == n.id })
-		if len(others) == 0 {
+		// If no member may own the volume, it comes straight back. Tick then passes it on.
+		if tooSoon := n.claims > 0 && n.now < n.claimed+n.opt.AskAgain; tooSoon || len(others) == 0 {
 			return
 		}
 		next = others[n.claims%len(others)].Node
