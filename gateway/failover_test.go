@@ -30,6 +30,9 @@ func (s *ownerSpy) Owner(string) (api.Service, func(), error) {
 // serveRoute sends a request about a volume and its snapshot "s".
 func serveRoute(n *Node, router api.Router, r api.Route, volume, body string) *httptest.ResponseRecorder {
 	path, reply := strings.NewReplacer("{name}", volume, "{snapshot}", "s").Replace(r.Path), httptest.NewRecorder()
+	if r.ID == "getImportDigests" {
+		path += "?offset=0"
+	}
 	api.Handler(api.Options{Service: n, Router: router, Logger: n.log}).ServeHTTP(reply, httptest.NewRequest(r.Method, path, strings.NewReader(body)))
 	return reply
 }
@@ -114,6 +117,8 @@ func TestCommandsFollowAFailover(t *testing.T) {
 			"createSnapshot": `{"name": "new"}`, "changeSnapshot": `{"retain": true}`, "cloneVolume": `{"name": "clone", "snapshot": "s"}`,
 			"rollbackVolume": `{"snapshot": "s"}`, "revertVolume": `{"snapshot": "s"}`, "collectVolume": `{"wait": true}`,
 		}
+		// Only the new owner can give these: no host has a reservation, and no import is running.
+		refusals := map[string]string{"clearReservations": "nothing to clear", "getImportDigests": "was cancelled"}
 		routes := ownerRoutes(site.nodes[0].gateway())
 		if len(routes) < 24 {
 			t.Fatalf("found only %d routes", len(routes))
@@ -140,7 +145,8 @@ func TestCommandsFollowAFailover(t *testing.T) {
 				requests.Go(func() {
 					n := other.gateway()
 					reply := serveRoute(n, admin.Router(n.service), r, strings.ToLower(r.ID), bodies[r.ID])
-					if reply.Code != http.StatusOK && !strings.Contains(reply.Body.String(), "nothing to clear") { // no host has a reservation
+					refusal, refused := refusals[r.ID]
+					if refused != (reply.Code != http.StatusOK) || !strings.Contains(reply.Body.String(), refusal) {
 						t.Errorf("%s: %s", r.ID, reply.Body)
 					}
 				})
