@@ -236,7 +236,7 @@ func (m *Mirror) forgetLocked() {
 }
 
 // checkReceipt reads in the mirror that a volume's log reaches its watermark. If it does not, a
-// comparison finds the reason.
+// comparison repairs it, or the volume is shown as failing.
 func (m *Mirror) checkReceipt(ctx context.Context, id uuid.UUID) error {
 	m.mu.Lock()
 	s := m.streams[id]
@@ -244,11 +244,14 @@ func (m *Mirror) checkReceipt(ctx context.Context, id uuid.UUID) error {
 		m.mu.Unlock()
 		return errCompared
 	}
-	r := volumelog.Receipt{Volume: id, Writer: s.writer, Generation: s.generation, Position: s.end, LSN: s.lsn, Time: s.time}
+	r := s.receipt(s.end, s.lsn, s.time)
 	m.mu.Unlock()
 	_, err := r.Check(ctx, m.pair.To, volumelog.DepthTail)
 	if errors.Is(err, volumelog.ErrBadCopy) || errors.Is(err, volumelog.ErrDiverged) {
-		s.change(s.resyncLocked)
+		s.change(func() {
+			s.refused = true
+			s.resyncLocked()
+		})
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -154,6 +155,32 @@ func TestVerifyFindsACloneWithoutItsPin(t *testing.T) {
 			t.Errorf("Verify: %v; damage: %q", err, there.Status().BucketDamage)
 		}
 		r.must(errors.Join(there.Flatten(r.ctx, nil), there.Wait(r.ctx, cache.Object)))
+		r.rehearse(c.ID(), cache.RestoreOptions{})
+	})
+}
+
+// The parent's owner in the mirror is another site, which released the pin while the clone was purged there.
+func TestCopyThatARestoreRefusesIsNotCurrent(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v, c := r.family()
+		earlier, there := r.copyOf(r.second), r.restore(r.second, v.ID(), cache.RestoreOptions{})
+		release := r.mirror.Hold(r.ctx, c.ID())
+		_, err := volumelog.PurgeDeleted(r.ctx, r.second, c.ID(), true)
+		r.must(errors.Join(err, there.ReleaseClones(r.ctx), there.Wait(r.ctx, cache.Object)))
+		r.must(r.second.Delete(r.ctx, r.list(r.second, dirOf(c, ""))...))
+		for _, key := range r.list(earlier, dirOf(c, "")) {
+			r.must(r.second.PutIfAbsent(r.ctx, key, r.get(earlier, key)))
+		}
+		release()
+
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		err = r.mirror.Wait(ctx, c.ID())
+		if s := r.mirror.Status(c.ID()); !errors.Is(err, volumelog.ErrUnpinned) || s.State != Failing || !errors.Is(s.Err, volumelog.ErrUnpinned) {
+			t.Fatalf("Wait: %v; the clone is %+v", err, s)
+		}
+		r.must(errors.Join(c.Flatten(r.ctx, nil), c.Wait(r.ctx, cache.Object)))
+		r.wait(c)
 		r.rehearse(c.ID(), cache.RestoreOptions{})
 	})
 }

@@ -15,5 +15,5 @@ func (m *Mirror) Receipt(id uuid.UUID) (volumelog.Receipt, bool) {
 	if s == nil || s.ended || s.end.IsZero() {
 		return volumelog.Receipt{}, false
 	}
-	return volumelog.Receipt{Volume: id, Writer: s.writer, Generation: s.generation, Position: s.end, LSN: s.lsn, Time: s.time}, true
+	return s.receipt(s.end, s.lsn, s.time), true
 }

@@ -80,6 +80,7 @@ type stream struct {
 
 	stale     bool // the queue is not all that the mirror lacks
 	recheck   bool // a sync is wanted even after a divergence
+	refused   bool // the copy has failed checkReceipt, so a sync succeeds only if it passes that too
 	importing bool // see Config.Imports
 	marked    bool // a sync follows the record of that import's start
 	syncing   bool
@@ -283,13 +284,23 @@ func (s *stream) sync(ctx context.Context) error {
 	}
 	defer s.m.syncs.Release(1)
 	var covered uint64
+	var refused bool
 	began := time.Now()
-	s.change(func() { covered, s.stale, s.recheck, s.syncing = s.uploads, false, false, true })
+	s.change(func() {
+		covered, s.stale, s.recheck, s.syncing = s.uploads, false, false, true
+		refused, s.refused = s.refused, false
+	})
 	owed := s.owner.Uploaded()
 	got, err := s.m.pair.Sync(s.metered(ctx), s.id, s.epoch)
 	if err == nil && owed.Writer == s.writer && got.Position.Before(owed.Position) {
 		err = fmt.Errorf(`the source is damaged: its log ends before object %v, which was uploaded: run "isergate volume verify"`,
 			volumelog.Position{Epoch: s.epoch, Seq: owed.Position.Seq - 1})
+	}
+	if err == nil && refused {
+		_, err = s.receipt(got.Position, got.LSN, got.Time).Check(ctx, s.m.pair.To, volumelog.DepthTail)
+	}
+	if errors.Is(err, volumelog.ErrUnpinned) && refused {
+		err = fmt.Errorf("%w: flatten the clone", err)
 	}
 	s.m.noteRepairs(s.id, got.Repaired)
 	if got.PutBack > 0 {
@@ -298,6 +309,7 @@ func (s *stream) sync(ctx context.Context) error {
 	s.change(func() {
 		s.syncing, s.filled, s.replaced = false, s.filled+got.Copied, s.replaced+int64(got.Repaired)
 		if err = cmp.Or(err, ctx.Err()); err != nil {
+			s.refused = s.refused || refused
 			if s.stale = true; !errors.Is(err, volumelog.ErrOutOfTurn) {
 				s.dropLocked(everything) // other volumes can use the memory
 			}
@@ -322,6 +334,11 @@ func (s *stream) sync(ctx context.Context) error {
 		s.advanceLocked()
 	})
 	return err
+}
+
+// receipt claims that the mirror has the stream's log up to end.
+func (s *stream) receipt(end volumelog.Position, lsn uint64, at time.Time) volumelog.Receipt {
+	return volumelog.Receipt{Volume: s.id, Writer: s.writer, Generation: s.generation, Position: end, LSN: lsn, Time: at}
 }
 
 // replay repeats the queued uploads until none is left. Each waits for those that had ended when it
