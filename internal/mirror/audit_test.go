@@ -162,6 +162,32 @@ func TestWaitFailsIfBothBucketsLackAnUpload(t *testing.T) {
 	}
 }
 
+// The lost object lies before a checkpoint, so the copy's log reads to its end.
+func TestWaitFailsIfBothBucketsLackOlderData(t *testing.T) {
+	run(t, withoutScheduledScrub, func(r *rig) {
+		r.set.Remove(r.mirror)
+		v := r.create("v")
+		r.write(v, 10)
+		r.damage(r.first, false, r.list(r.first, dirOf(v, "log/"))[1])
+		for len(r.list(r.first, dirOf(v, "checkpoint/"))) == 0 {
+			r.write(v, 1)
+		}
+		_, err := v.Verify(r.ctx)
+		r.must(err)
+		time.Sleep(time.Minute)
+		r.start()
+		ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
+		defer cancel()
+		if err, s := r.mirror.Wait(ctx, v.ID()), r.mirror.Status(v.ID()); !errors.Is(err, volumelog.ErrBadCopy) || s.State != Failing {
+			t.Errorf("status %+v; Wait: %v", s, err)
+		}
+		ctx, cancel = context.WithTimeout(r.ctx, 2*time.Minute)
+		defer cancel()
+		_, err = v.AcceptLoss(ctx)
+		r.must(errors.Join(err, r.mirror.Wait(ctx, v.ID())))
+	})
+}
+
 func TestRecordsOfAnotherNodesImportAreCopied(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		var finished atomic.Bool

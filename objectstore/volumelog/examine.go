@@ -117,9 +117,19 @@ func Examine(ctx context.Context, b objectstore.Bucket, id uuid.UUID, need Need)
 	var x *examination
 	err := certainOf(func() error {
 		x = newExamination(b, id, need)
-		return x.run(ctx, x.checkContent)
+		if err := x.run(ctx, x.checkContent); err != nil || !x.mayLackData() {
+			return err
+		}
+		x = newExamination(b, id, need)
+		x.skipEntries = false
+		return x.run(ctx, func(context.Context) error { return nil })
 	}, errOvertaken)
 	return x.Report, err
+}
+
+// mayLackData reports whether the bucket records a loss that only the unread map can rule out.
+func (x *examination) mayLackData() bool {
+	return x.skipEntries && x.LogErr() == nil && slices.Contains(slices.Collect(maps.Values(x.known.Objects)), false)
 }
 
 // ExamineRecords is the first step of Examine. It reads the records outside the log: the mark of an

@@ -17,7 +17,7 @@ type Depth int
 
 // Each depth includes those before it.
 const (
-	DepthTail     Depth = iota // the headers of the log behind the newest checkpoint
+	DepthTail     Depth = iota // the headers of the log behind the newest checkpoint; its map too if a loss is recorded
 	DepthHeaders               // the checkpoint, and header and size of each object that it refers to
 	DepthPayloads              // every byte of all those objects
 )
