@@ -97,7 +97,7 @@ func (c *cli) volumeHistory() *cobra.Command {
 	return &cobra.Command{
 		Use: "history NAME", Short: "Show the times to which a volume can be restored, their cost and the write rate", Args: cobra.ExactArgs(1),
 		Long: `Show the window of a volume's history, its granularity, its cost, and the writes and snapshots in it.
-"volume set --history" turns history on. "volume clone" and "volume rollback" restore with --at.`,
+"volume set --history" turns history on. "volume revert" and "volume clone" take a past state with --at.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			t, err := node.VolumeTimeline(ctx, args[0])
 			if err != nil {

@@ -33,7 +33,7 @@ func (c *cli) host() *cobra.Command {
 func (c *cli) hostAdd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "add HOST INITIATOR", Short: "Give a host a name", Args: cobra.ExactArgs(2),
-		Long: `Give a host a name, which commands then accept and show in place of its initiator name. On Linux,
+		Long: `Give a host a name, which the host and volume commands accept in place of its initiator name. On Linux,
 INITIATOR is in /etc/iscsi/initiatorname.iscsi. The host has no access until a volume is attached to it.`,
 	}
 	rename := cmd.Flags().Bool("rename", false, "replace the name that this initiator already has")
