@@ -145,6 +145,7 @@ func (r *tierRig) duringDefragmentation(puts int64, f func()) error {
 }
 
 func TestDefragmentationIsInterrupted(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	moments := []int64{17, 1, 31}
 	if testing.Short() {
 		moments = moments[:1]

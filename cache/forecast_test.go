@@ -233,6 +233,7 @@ func longOutage(t *testing.T, enough bool) {
 
 // A load that begins with an outage of minutes, on a node that was idle, is forecast before the budget is full, and announced.
 func TestForecastOfAShortOutage(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		o := w.options(t)

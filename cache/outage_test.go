@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -46,6 +47,7 @@ func requests(b *faulty.Bucket) (n int) {
 
 // While a bucket is away it gets a few requests now and then, however many volumes and objects wait for it; once it answers, all of them go on at once.
 func TestOutageIsQuiet(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, attached := range []bool{true, false} {
 		t.Run(fmt.Sprintf("attached=%v", attached), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { outageIsQuiet(t, attached) })
@@ -129,6 +131,7 @@ func outageIsQuiet(t *testing.T, attached bool) {
 
 // A bucket that refuses what one volume puts, or does not answer it, serves the others as before; only the first object of the one is put again.
 func TestRefusedVolumeIsAlone(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, err := range []error{objectstore.ErrDenied, objectstore.ErrFull, objectstore.ErrTransient, objectstore.ErrUnknown} {
 		t.Run(err.Error(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { refusedVolumeIsAlone(t, err) })

@@ -173,6 +173,7 @@ func TestCollectionKeepsWhatOnlyTheMapNeeds(t *testing.T) {
 }
 
 func TestCrashWhileRelocationsOvertakeABacklog(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	for _, after := range []time.Duration{0, 700 * time.Millisecond, 1500 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newTierRig(t, 1<<20, func(o *Options) {

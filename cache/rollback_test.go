@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -115,6 +116,7 @@ func TestRollbackNeverReturnsReplacedData(t *testing.T) {
 
 // Writes, snapshots of the present and the past, rollbacks and crashes alternate. A clone shares the cache.
 func TestRollbacksAtRandom(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withEachMap(t, func(t *testing.T, r *tierRig) {
 		history := r.e.FormatLevel() >= formatLevel4
 		if history {
@@ -180,6 +182,7 @@ func TestRollbacksAtRandom(t *testing.T) {
 }
 
 func TestSnapshotOperationsCostWhatChanged(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := agedParts(t, 2, true)
 		b := &mapMeter{Bucket: a}

@@ -244,6 +244,7 @@ func TestHolderIsNamedBelowLevel4(t *testing.T) {
 // The budgets of the lagging volumes add up to three journals, and they have filled the journal
 // before the neighbour begins to write.
 func TestManyLaggingVolumes(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		r := newLagRig(t, formatLevel4)
 		r.bucket.Down(objectstore.ErrTransient)

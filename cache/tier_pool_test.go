@@ -235,6 +235,7 @@ func TestSeparateJournalDiskHasNoPoolFiles(t *testing.T) {
 }
 
 func TestPoolLeavesAFullDisk(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	withPool(t, 10<<20, nil, func(t *testing.T, r *poolRig) {
 		r.upload(0, 10<<20)
 		r.w.disk.SetCapacity(600 << 20)

@@ -52,6 +52,7 @@ func rot(t *testing.T, dir string, pattern []byte) (places int) {
 
 // Bits rot in the journal of a volume's owner, in what the bucket does not have yet: another node serves the volume, and this one takes a new copy from there. Nobody has to help.
 func TestDamagedCopyIsReplaced(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		nodes, configs := startCluster(t, 3, sitetest.FullJournal)
 		created := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 64 << 20, BlockSize: 4096, Ack: "quorum"})

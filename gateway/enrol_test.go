@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/sitesetup"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // fetchSetup is "isergate cluster token --keys" on from, and the first step of "isergate init --join".
@@ -61,7 +62,8 @@ func (n *simNode) healthy() error {
 }
 
 func TestReplacementCanBeInterrupted(t *testing.T) {
-	for _, after := range []time.Duration{0, 3, 10, 30, 300, 1500, 4000, 20000} {
+	moments := []time.Duration{3, 30, 1500, 0, 10, 300, 4000, 20000}
+	for _, after := range moments[:testtier.Long.Pick(3, len(moments))] {
 		for _, wiped := range []bool{false, true} {
 			runWorld(t, 1, func(w *simWorld) {
 				t := w.t

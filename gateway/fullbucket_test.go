@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 )
@@ -36,6 +37,7 @@ func init() {
 
 // A cluster frees a full store at the volume's owner, and after a failover at its successor.
 func TestFullBucket(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		check := func(err error) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestRemoveMirrorActsOnTheNamedOne(t *testing.T) {
@@ -49,6 +50,7 @@ func TestMirrorStaysWhileVolumesNeedItsCredentials(t *testing.T) {
 }
 
 func TestRefusedSwitchNamesEveryVolumeThatLacksData(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		nodes, _ := startCluster(t, 3)

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/s3test"
@@ -378,6 +379,7 @@ func TestMirrorStaysUntilTheNodeHasItsCredentials(t *testing.T) {
 }
 
 func TestSwitchedMirrorStaysUntilEveryNodeIsReconfigured(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		nodes, _ := startCluster(t, 3)

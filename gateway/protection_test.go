@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // wantProtected tries every way to discard the data of volume v, which has a snapshot s.
@@ -84,6 +85,7 @@ func TestProtectionNeedsLevel4(t *testing.T) {
 }
 
 func TestProtectionInCluster(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		nodes, _ := startCluster(t, 3)
 		ctx := t.Context()

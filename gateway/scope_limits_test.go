@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestScopedDeletionStaysListed(t *testing.T) {
@@ -34,6 +35,7 @@ func TestScopedDeletionStaysListed(t *testing.T) {
 
 // The requests go to a node that owns only some of the volumes.
 func TestScopeLimits(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	onEachPlatform(t, func(p *platform) {
 		ctx, n := p.Context(), p.nodes[len(p.nodes)-1]
 		token := p.scopedToken(api.Scope{Prefix: "k-", MaxVolumes: 2, MaxHosts: 1})

@@ -171,6 +171,7 @@ func TestScopedTokenOnEveryRoute(t *testing.T) {
 }
 
 func TestScopedDriver(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	onEachPlatform(t, func(p *platform) {
 		const mib = 1 << 20
 		ctx, again := p.Context(), api.Idempotent(p.Context())

@@ -288,6 +288,7 @@ func TestNoVolumeIsLeftOutOfAMirrorThatIsAHome(t *testing.T) {
 }
 
 func TestRestartOfAClusterIsNoDivergence(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx, mirror := t.Context(), "file://"+t.TempDir()
 		nodes, _ := startCluster(t, 3)

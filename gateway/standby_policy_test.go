@@ -9,10 +9,12 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
 func TestQuorumSurvivesASingleNodeStandby(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		nodes, _ := startCluster(t, 3)
@@ -48,6 +50,7 @@ func TestQuorumSurvivesASingleNodeStandby(t *testing.T) {
 
 // The promotion stops before it imports the configuration, and a node fails.
 func TestUnfinishedPromotionOfACluster(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	inSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		nodes, _ := startCluster(t, 3)

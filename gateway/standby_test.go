@@ -392,6 +392,7 @@ func (p *platform) describe(volume string) api.Volume {
 
 // The standby is a node or a cluster. Initiators use the same secrets at both sites.
 func TestSwitchOverAndBack(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	onEachPlatform(t, func(second *platform) {
 		t, ctx := second.T, second.Context()
 		first := newPlatform(t, startNode(t, withMasterKey(t, testConfig(t))))

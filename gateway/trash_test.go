@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const week = 7 * 24 * time.Hour
@@ -127,6 +128,7 @@ func TestPurgeIgnoresTheWallClock(t *testing.T) {
 }
 
 func TestRetainedSnapshotsOutliveTheirVolume(t *testing.T) {
+	testtier.SlowUnderRace(t)
 	onEachPlatform(t, func(p *platform) {
 		ctx, v := p.Context(), p.create("v")
 		p.fill("v", 1)
