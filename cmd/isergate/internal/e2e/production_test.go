@@ -25,6 +25,7 @@ import (
 type guideSite struct {
 	t      *testing.T
 	dir    string
+	store  *s3test.Server
 	values map[string]string // of the variables that the reader is to replace
 	edits  map[string]*strings.Replacer
 	ports  map[string]map[string]string // the addresses of each machine's listeners
@@ -50,6 +51,7 @@ func newGuideSite(t *testing.T, advertise bool) *guideSite {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	s := &guideSite{t: t, dir: dir, edits: map[string]*strings.Replacer{}, ports: map[string]map[string]string{}, commands: map[string]int{}}
 	store := s3test.New(t, s3test.Versitygw)
+	s.store = store
 	if err := store.CreateBucket(t.Context(), "isergate"); err != nil {
 		t.Fatal(err)
 	}
@@ -215,40 +217,36 @@ func (s *guideSite) ask(machine string, reply any, args ...string) {
 }
 
 // Without a guest, QEMU takes the host's place: it writes a file system while gw1 is stopped, and reads
-// it from the rebuilt site with the same credentials.
+// it from the rebuilt site with the same credentials. The third node is a witness, because
+// TestReferenceSiteRuns has three servers.
 func TestProductionGuide(t *testing.T) {
 	t.Parallel()
-	for name, witness := range map[string]bool{"three servers": false, "two servers and a witness": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			s := newGuideSite(t, false)
-			s.witness = witness
-			var a api.Attachment
-			disk := func(machine string) string {
-				return fmt.Sprintf("--object secret,id=chap,data='%s' driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s,user=%s,password-secret=chap",
-					a.CHAP.Secret, s.ports[machine]["portal"], a.Target, a.LUN, linuxInitiator, a.CHAP.User)
-			}
-			s.follow(func(block string) {
-				if strings.Contains(block, "/srv/db/proof") {
-					s.ask("gw2", &a, "volume", "attach", "db", "db1")
-					s.run("db1", `
+	s := newGuideSite(t, false)
+	s.witness = true
+	var a api.Attachment
+	disk := func(machine string) string {
+		return fmt.Sprintf("--object secret,id=chap,data='%s' driver=iscsi,transport=tcp,portal=%s,target=%s,lun=%d,initiator-name=%s,user=%s,password-secret=chap",
+			a.CHAP.Secret, s.ports[machine]["portal"], a.Target, a.LUN, linuxInitiator, a.CHAP.User)
+	}
+	s.follow(func(block string) {
+		if strings.Contains(block, "/srv/db/proof") {
+			s.ask("gw2", &a, "volume", "attach", "db", "db1")
+			s.run("db1", `
 mkdir files
 echo 'written without gw1' >files/proof
 mke2fs -q -t ext4 -d files disk.raw 8M
 qemu-img convert -n -f raw --target-image-opts disk.raw `+disk("gw2"))
-				}
-			})
-			s.rebuild()
-			mentions(t, s.run("db1", "qemu-img convert --image-opts "+disk("dr")+" read.raw\ndebugfs -R 'cat /proof' read.raw"), "written without gw1\n")
-			for heading, most := range map[string]int{
-				"Install the nodes": 11, "Mount the first disk": 7, "Replace a dead server": 4, "Rebuild a lost site": 3,
-				"Run a recovery drill": 2 + 1, // and the installation
-			} {
-				if n := s.commands[heading]; n == 0 || n > most {
-					t.Errorf("%q takes %d commands", heading, n)
-				}
-			}
-		})
+		}
+	})
+	s.rebuild()
+	mentions(t, s.run("db1", "qemu-img convert --image-opts "+disk("dr")+" read.raw\ndebugfs -R 'cat /proof' read.raw"), "written without gw1\n")
+	for heading, most := range map[string]int{
+		"Install the nodes": 11, "Mount the first disk": 7, "Replace a dead server": 4, "Rebuild a lost site": 3,
+		"Run a recovery drill": 2 + 1, // and the installation
+	} {
+		if n := s.commands[heading]; n == 0 || n > most {
+			t.Errorf("%q takes %d commands", heading, n)
+		}
 	}
 }
 
