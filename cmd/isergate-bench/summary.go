@@ -41,7 +41,7 @@ func (r *Report) agedSummary() section {
 	}
 	v := r.Aged[len(r.Aged)-1]
 	return marked("summary aged", nil,
-		fmt.Sprintf("In the engine alone, an [aged %d GiB volume](%s#aged-volumes) of %s million extents takes random writes at %s× the rate of a new one.",
+		fmt.Sprintf("In the engine alone, a [%d GiB volume](%s#aged-volumes) that is fragmented into %s million pieces takes random writes at %s× the rate of a new one.",
 			v.GiB, performancePage, v.millionExtents(), number(v.Metrics[agedRate])),
 		fmt.Sprintf("A snapshot of a small change takes %s s, a clone %s s, and a restore %s s.",
 			number(v.Metrics[agedSnapshot]), number(v.Metrics[agedClone]), number(v.Metrics[agedRestore])))
