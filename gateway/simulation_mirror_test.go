@@ -78,9 +78,7 @@ func (t simTurn) waitMirror(verify bool) {
 	b := t.bucketAt(m.URL)
 	for _, c := range t.copiesIn(t.bucketAt(m.Source)) {
 		if !c.leaving && !c.lossAccepted {
-			// A site whose takeover the rollback has erased breaks the refilled log with its next upload.
-			intruder := slices.ContainsFunc(c.copies, func(x *modelCopy) bool { return !x.gone && x.bucket == b && x.damaged })
-			c.in(b).damaged = c.in(b).damaged && (c.mayFail() || intruder)
+			c.in(b).damaged = c.in(b).damaged && (c.mayFail() || c.hasIntruder(b))
 			t.checkClaim(mirrorWait, c, b)
 		}
 	}

@@ -187,6 +187,12 @@ func (c *modelCopy) takeOver(b *modelBucket) {
 	c.bucket, c.in(b).owner = b, c
 }
 
+// hasIntruder reports whether a rollback has erased the takeover of a site that still uses the volume
+// in b. That site may renew it, or break the log with its next upload.
+func (v *modelVolume) hasIntruder(b *modelBucket) bool {
+	return slices.ContainsFunc(v.copies, func(c *modelCopy) bool { return !c.gone && c.bucket == b && c.damaged })
+}
+
 func (v *modelVolume) fenceOthers(by *modelSite, b *modelBucket) {
 	for _, c := range v.copies {
 		c.fenced = c.fenced || c.site != by && c.bucket == b

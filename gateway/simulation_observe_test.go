@@ -84,6 +84,7 @@ func (s *simulation) observe(site *modelSite) {
 			c = s.adopt(site, listed)
 		}
 		if c.listed = listed; c.bucket != s.bucketAt(listed.Bucket) {
+			c.fenced = c.fenced || c.hasIntruder(s.bucketAt(listed.Bucket))
 			c.takeOver(s.bucketAt(listed.Bucket))
 			if c.in(c.bucket).damaged = c.damaged; !c.damaged {
 				c.in(c.bucket).survivors = nil
