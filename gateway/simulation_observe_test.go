@@ -84,7 +84,9 @@ func (s *simulation) observe(site *modelSite) {
 			c = s.adopt(site, listed)
 		}
 		if c.listed = listed; c.bucket != s.bucketAt(listed.Bucket) {
-			c.fenced = c.fenced || c.hasIntruder(s.bucketAt(listed.Bucket))
+			if moved := c.bucket != nil; moved && c.hasIntruder(s.bucketAt(listed.Bucket)) {
+				c.fenced = true
+			}
 			c.takeOver(s.bucketAt(listed.Bucket))
 			if c.in(c.bucket).damaged = c.damaged; !c.damaged {
 				c.in(c.bucket).survivors = nil

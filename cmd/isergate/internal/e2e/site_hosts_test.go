@@ -166,8 +166,8 @@ type siteLoad struct {
 	writes, reads atomic.Uint64
 }
 
-// start runs the host's I/O until stop. An error fails the test unless the host's link has a fault,
-// and a wrong byte always does.
+// start runs the host's I/O until stop. An error fails the test unless the host has died, and a wrong
+// byte always does.
 func (l *siteLoad) start(t *testing.T, h *siteHost, w *siteWatch) {
 	if l.enough == nil {
 		l.enough = make(chan struct{})
