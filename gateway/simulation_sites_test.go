@@ -96,7 +96,9 @@ func (s *simulation) distributeKeys() {
 	for _, site := range s.sites {
 		site.setKeys(s.keyFile()...)
 		for _, n := range those(site.nodes, (*simNode).running) {
-			noError(s.t, n.reload())
+			if err := n.reload(); n.running() { // after a crash meanwhile, it reads the keys at its start
+				noError(s.t, err)
+			}
 		}
 	}
 }
