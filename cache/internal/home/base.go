@@ -100,7 +100,7 @@ func (h *Home) advanceBase(ctx context.Context) (err error) {
 		if err = h.shareIfLarge(); h.Shared() && h.Writer() != nil {
 			h.ConsiderCheckpoint()
 		} else if h.Shared() && next == nil {
-			next, _, err = h.newerBase(ctx)
+			next, err = h.intactNewerBase(ctx)
 		}
 	}
 	if next == nil {
@@ -121,6 +121,22 @@ func (h *Home) advanceBase(ctx context.Context) (err error) {
 	h.mu.Unlock()
 	next.Release()
 	return err
+}
+
+// intactNewerBase is newerBase for a map that need not move. A load may have skipped that checkpoint
+// because it has lost a part. If the present base is local, advanceBase fetches all parts anyway.
+func (h *Home) intactNewerBase(ctx context.Context) (*volumelog.Stack, error) {
+	base := h.retainBase()
+	defer base.Release()
+	next, _, err := h.newerBase(ctx)
+	if next == nil || base.Local() {
+		return next, err
+	}
+	if err := next.CheckListed(ctx); err != nil {
+		next.Release()
+		return nil, err
+	}
+	return next, nil
 }
 
 // newerBase returns the newest checkpoint that can replace the base, or nil. ahead says that the bucket

@@ -87,6 +87,18 @@ func (s *Stack) Local() bool {
 	return true
 }
 
+// CheckListed returns an error if the bucket lacks a part of a layer. It downloads none.
+func (s *Stack) CheckListed(ctx context.Context) error {
+	for _, l := range s.m.Layers {
+		if l.Objects > 1 {
+			if err := format.CheckListed(ctx, &l, s.b); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Fill fetches the parts that the node lacks, and makes them durable.
 func (s *Stack) Fill(ctx context.Context) (damage error) {
 	var heads errgroup.Group // first, because every lookup needs them
