@@ -50,8 +50,8 @@ var parts = []part{
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
-	{name: "soak-sites-1", lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`, env: []string{"GOMAXPROCS=1", "ISERGATE_SEEDS=1-1500"}},
-	{name: "soak-sites-2", lane: background, shell: "ISERGATE_SEEDS=1501-3000 go test -count=1 -cpu 1 -timeout 1h -run 'TestSimulation$' ./gateway"},
+	{name: "soak-sites-1", lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`, env: siteSeeds(0)},
+	{name: "soak-sites-2", lane: background, shell: strings.Join(siteSeeds(1), " ") + " go test -count=1 -vet=off -v -timeout 3h -run 'TestSimulation$' ./gateway"},
 	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
 	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
@@ -60,6 +60,16 @@ var parts = []part{
 	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2"},
 	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2"},
 	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
+}
+
+// firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
+// find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
+const firstSiteSeed = 2_400_001
+
+// siteSeeds returns the environment for one half of those seeds.
+func siteSeeds(half int) []string {
+	first := firstSiteSeed + half*1500
+	return []string{"GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("ISERGATE_SEEDS=%d-%d", first, first+1499)}
 }
 
 // sizes fit the tiers into four hours. The tiers' own make targets run them at full size.

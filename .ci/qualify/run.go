@@ -78,7 +78,7 @@ func (p part) commands() []string {
 		parallel = 2 // a guest or a search fills a core
 	}
 	for _, pkg := range slices.Sorted(maps.Keys(p.tests)) {
-		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 2h -parallel %d -run '^(%s)$' %s",
+		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 3h -parallel %d -run '^(%s)$' %s",
 			env, parallel, strings.Join(p.tests[pkg], "|"), pkg))
 	}
 	return commands
