@@ -2,16 +2,21 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
 // This file formats the README's figures.
 
+// headlines are the keys of the workloads that the README shows: the usual ones, and the weakest.
+var headlines = []string{"read-memory", "read-disk", "commit-alone", "write-4k", "write-64k"}
+
 func (r *Report) steadySummary() section {
-	t := table{{"Workload", "Queue depth", ours, "p99", "Rate vs. tgt", "vs. last release"}}
+	t := table{{"Workload", "Queue depth", ours, "Rate vs. tgt"}}
 	for w, s := range r.measured(ours) {
-		t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), micro(s.Median.P99),
-			number(s.ratio(r.series(w, peerTgt))), number(s.ratio(r.series(w, release)))})
+		if slices.Contains(headlines, w.key) {
+			t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), number(s.ratio(r.series(w, peerTgt)))})
+		}
 	}
 	out := marked("summary steady", []table{t})
 	for w, s := range r.measured(fullCache) {
