@@ -145,22 +145,24 @@ func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelA
 		a.announced = i >= 0 && result.Volumes[i].Error == ""
 		if i >= 0 || err != nil && !wasRefused(err) {
 			a.fenceOthers(t.site, b)
-			t.inheritTrash(a, b)
+			t.inheritTrash(a, b, result.HandedOver || err != nil)
 		}
 	}
 	return arrivals, result, err
 }
 
 // inheritTrash lets the purge of a volume go on if the volume was handed over while in the trash.
-// After any other promotion, a purge needs a confirmation.
-func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket) {
-	for _, b := range t.buckets {
-		for _, h := range b.handovers {
-			for _, c := range h.listed {
-				if c.modelVolume == a.modelVolume && !c.purgeAt.IsZero() && !c.held() {
-					a.purgeAt = c.purgeAt
-				}
-			}
+// A held volume waits for the end of its holds. After any other promotion, a purge needs a confirmation.
+func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket, handedOver bool) {
+	handovers := slices.Concat(t.buckets[0].handovers, t.buckets[1].handovers)
+	for _, h := range handovers {
+		c := (&modelSite{copies: h.listed}).copyOf(a.id)
+		if c == nil || c.purgeAt.IsZero() || c.held() && !handedOver {
+			continue
+		}
+		if a.purgeAt = c.purgeAt; len(handovers) == 1 {
+			a.protected = c.protected
+			a.retained = those(c.retained, func(x *modelSnapshot) bool { return slices.Contains(a.kept, x) })
 		}
 	}
 	// It may be purged before the site lists it again.
