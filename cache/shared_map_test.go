@@ -371,6 +371,26 @@ func TestRestoreSkipsACheckpointWithoutItsParts(t *testing.T) {
 	})
 }
 
+// The follower has only the heads of its layers, and looks for a newer checkpoint as it replays the log.
+func TestReplayStaysOffACheckpointWithoutItsParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newMapNode(t, agedParts(t, 2, true), formatLevel5)
+		v, other := n.restore(), newMapNode(t, n.agedBucket, formatLevel5)
+		other.noParts.Store(true)
+		other.e.opt.CheckpointObjects = 1 // it looks after each object
+		f, err := other.e.Follow(VolumeConfig{ID: n.id, Name: "aged", Bucket: other})
+		succeed(t, errors.Join(err, f.CatchUp(t.Context())))
+		v.scatter(10)
+		succeed(t, v.home.WriteFirstCheckpoint(t.Context()))
+		succeed(t, n.Delete(t.Context(), n.newest().PartKeys()[2:4]...))
+
+		succeed(t, f.CatchUp(t.Context()))
+		synctest.Wait()
+		other.noParts.Store(false)
+		v.as(other.restore().Volume).sample(10)
+	})
+}
+
 // A follower has only the heads of layers that the owner then replaces and deletes.
 func TestLaggingMapOutlivesItsLayers(t *testing.T) {
 	for _, relocates := range []bool{false, true} {

@@ -28,6 +28,27 @@ func init() {
 			test: volumelog("TestDeleterDistrustsReplacedEvidence"),
 		},
 		{
+			name: "mirror: a copy that a restore refuses is current after a comparison",
+			file: "internal/mirror/audit.go",
+			from: "s.refused = true",
+			to:   "s.refused = false",
+			test: mirror("TestCopyThatARestoreRefusesIsNotCurrent"),
+		},
+		{
+			name: "mirror: the check of a copy ignores a recorded loss",
+			file: dir + "examine.go",
+			from: "err != nil || !x.mayLackData() {",
+			to:   "err != nil || !x.mayLackData() || true {",
+			test: mirror("TestWaitFailsIfBothBucketsLackOlderData"),
+		},
+		{
+			name: "mirror: a refused copy is checked twice a minute for good",
+			file: "internal/mirror/stream.go",
+			from: "min(time.Since(s.behind)/10, time.Hour)",
+			to:   "0",
+			test: mirror("TestWaitFailsIfBothBucketsLackOlderData"),
+		},
+		{
 			name: "M1: uploads are repeated in any order",
 			file: "internal/mirror/stream.go",
 			from: "s.queue[0].number > u.after",

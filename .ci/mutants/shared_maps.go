@@ -47,6 +47,13 @@ func init() {
 			test: engine("TestRestoreSkipsACheckpointWithoutItsParts"),
 		},
 		{
+			name: "shared maps: a replay moves onto a checkpoint that has lost a part",
+			file: home + "base.go",
+			from: "if next == nil || base.Local() {",
+			to:   "if true {",
+			test: engine("TestReplayStaysOffACheckpointWithoutItsParts"),
+		},
+		{
 			name: "shared maps: the usage misses a split entry",
 			file: "objectstore/internal/layers/stack.go",
 			from: "e.End(), e.End()+format.Sector;",

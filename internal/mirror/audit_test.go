@@ -181,10 +181,21 @@ func TestWaitFailsIfBothBucketsLackOlderData(t *testing.T) {
 		if err, s := r.mirror.Wait(ctx, v.ID()), r.mirror.Status(v.ID()); !errors.Is(err, volumelog.ErrBadCopy) || s.State != Failing {
 			t.Errorf("status %+v; Wait: %v", s, err)
 		}
+		requestsIn6Hours := func() int {
+			before := requests(r.to)
+			time.Sleep(6 * time.Hour)
+			return requests(r.to) - before
+		}
+		requestsIn6Hours()
+		refused := requestsIn6Hours()
+
 		ctx, cancel = context.WithTimeout(r.ctx, 2*time.Minute)
 		defer cancel()
 		_, err = v.AcceptLoss(ctx)
 		r.must(errors.Join(err, r.mirror.Wait(ctx, v.ID())))
+		if idle := requestsIn6Hours(); refused > idle+500 {
+			t.Errorf("%d requests in six hours while the copy is refused, and %d without", refused, idle)
+		}
 	})
 }
 

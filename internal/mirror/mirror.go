@@ -315,6 +315,9 @@ func (m *Mirror) wait(ctx context.Context, ids []uuid.UUID, confirm bool) error 
 	for _, id := range ids {
 		if s := m.streams[id]; s != nil {
 			goals[s] = s.uploads
+			if s.refused {
+				s.interruptBackoffLocked() // the operator may have repaired the copy
+			}
 		}
 	}
 	m.mu.Unlock()

@@ -214,12 +214,23 @@ func (s *stream) run() {
 			return
 		}
 		if err := s.step(ctx); ctx.Err() == nil && s.settle(err) {
-			_ = retry.Wait(ctx) // the next round sees why it was interrupted
+			_ = backoff.Sleep(ctx, max(retry.Next(), s.refusalPause(err))) // the next round sees why it was interrupted
 		} else if err == nil {
 			retry.Reset()
 		}
 		cancel()
 	}
+}
+
+// refusalPause spaces out the checks of a copy that a restore keeps refusing. That lasts until an
+// operator acts, and each check lists both buckets and may download the map.
+func (s *stream) refusalPause(err error) time.Duration {
+	s.m.mu.Lock()
+	defer s.m.mu.Unlock()
+	if !s.refused || !errors.Is(err, volumelog.ErrBadCopy) {
+		return 0
+	}
+	return min(time.Since(s.behind)/10, time.Hour)
 }
 
 func (s *stream) step(ctx context.Context) error {
