@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -35,22 +36,27 @@ func (m *Member) findReplaced(ctx context.Context, name string, applicant uuid.U
 			found = append(found, n)
 		}
 	}
-	for _, n := range slices.Clone(found) { // an interrupted attempt has the same name
-		found = slices.DeleteFunc(found, func(x *meta.Node) bool { return x.ID == replacementOf(s, n.ID) })
-	}
 	if len(found) == 0 {
 		return nil, refuseJoin(`there is no node %.80q to replace: see "isergate cluster list"`, name)
-	} else if len(found) > 1 {
-		return nil, refuseJoin(`%d nodes match %.80q: use the ID from "isergate cluster list"`, len(found), name)
 	}
-	for _, node := range []uuid.UUID{found[0].ID, replacementOf(s, found[0].ID)} {
+	// Interrupted attempts have the old node's name. It and they are all being replaced by the latest.
+	latest := func(n *meta.Node) uuid.UUID { return cmp.Or(replacementOf(s, n.ID), n.ID) }
+	old, vacant := found[0], []uuid.UUID{latest(found[0])}
+	for _, n := range found {
+		if latest(n) != latest(old) {
+			return nil, refuseJoin(`%d nodes match %.80q: use the ID from "isergate cluster list"`, len(found), name)
+		} else if n.ID != latest(n) {
+			old, vacant = n, append(vacant, n.ID)
+		}
+	}
+	for _, node := range vacant {
 		if err := m.awaitVacancy(ctx, node); errors.Is(err, meta.ErrRefused) {
 			return nil, refuseJoin("node %s is running, so it is not replaced: check the name, or stop that node first", name)
 		} else if err != nil {
 			return nil, err
 		}
 	}
-	return found[0], nil
+	return old, nil
 }
 
 // isCalled also accepts the name with which nodes of one name are told apart.

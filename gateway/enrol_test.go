@@ -92,6 +92,28 @@ func TestReplacementCanBeInterrupted(t *testing.T) {
 	}
 }
 
+// Each attempt is admitted, and loses its disk before it has removed the earlier ones.
+func TestReplacementCanBeInterruptedRepeatedly(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t := w.t
+		site, d, nodes := replicatedDisk(w)
+		n, live := nodes[0], nodes[1]
+		for members := len(nodes) + 1; members <= len(nodes)+3; members++ {
+			n.wipe()
+			noError(t, retrySimulated(func() error { return n.initToReplace(live, n.name) }))
+			noError(t, n.start())
+			for end := time.Now().Add(time.Minute); len(live.gateway().member.Raft.State().Nodes) < members; time.Sleep(time.Millisecond) {
+				if time.Now().After(end) {
+					t.Fatalf("member %d was not admitted\n%s", members, w.logs())
+				}
+			}
+		}
+		noError(t, retrySimulated(n.whole))
+		noError(t, retrySimulated(site.redundant))
+		n.mustServe(d, 'a')
+	})
+}
+
 // A server gets a new disk, and keeps its configuration.
 func TestMemberWithANewDiskIsNotHealthy(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {
