@@ -145,7 +145,7 @@ func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelA
 		a.announced = i >= 0 && result.Volumes[i].Error == ""
 		if i >= 0 || err != nil && !wasRefused(err) {
 			a.fenceOthers(t.site, b)
-			t.inheritTrash(a, b, result.HandedOver || err != nil)
+			t.inheritTrash(a, b, result.HandedOver, err)
 		}
 	}
 	return arrivals, result, err
@@ -153,14 +153,16 @@ func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelA
 
 // inheritTrash lets the purge of a volume go on if the volume was handed over while in the trash.
 // A held volume waits for the end of its holds. After any other promotion, a purge needs a confirmation.
-func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket, handedOver bool) {
+func (t simTurn) inheritTrash(a *modelArrival, in *modelBucket, handedOver bool, err error) {
 	handovers := slices.Concat(t.buckets[0].handovers, t.buckets[1].handovers)
 	for _, h := range handovers {
 		c := (&modelSite{copies: h.listed}).copyOf(a.id)
-		if c == nil || c.purgeAt.IsZero() || c.held() && !handedOver {
+		bringsHolds := h.level >= 5 && (handedOver || err != nil)
+		if c == nil || c.purgeAt.IsZero() || c.held() && !bringsHolds {
 			continue
 		}
-		if a.purgeAt = c.purgeAt; len(handovers) == 1 {
+		a.purgeAt = c.purgeAt
+		if certain := handedOver && len(handovers) == 1 && len(in.handovers) == 1 && !in.rolledBack; certain {
 			a.protected = c.protected
 			a.retained = those(c.retained, func(x *modelSnapshot) bool { return slices.Contains(a.kept, x) })
 		}

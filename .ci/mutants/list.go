@@ -561,4 +561,11 @@ var mutants = []mutant{
 		to:   "id, err := uuid.Parse(name)\n\tentry := s.VolumeByID(id)\n\tif err != nil || entry == nil {\n\t\tentry = s.Volume(name)\n\t}",
 		test: test{pkg: "./gateway/internal/rules", run: "TestNameThatIsAUUID"},
 	},
+	{
+		name: "replacement: two interrupted attempts make the name ambiguous",
+		file: "cluster/replace.go",
+		from: "if latest(n) != latest(old) {",
+		to:   "if latest(n) != latest(old) || len(found) > 2 {",
+		test: test{pkg: "./gateway", run: "TestReplacementCanBeInterruptedRepeatedly"},
+	},
 }

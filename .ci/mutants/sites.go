@@ -8,13 +8,6 @@ func init() {
 	const dir, sweeper = "objectstore/volumelog/", "internal/mirror/deletions.go"
 	mutants = append(mutants, []mutant{
 		{
-			name: "replacement: two interrupted attempts make the name ambiguous",
-			file: "cluster/replace.go",
-			from: "if latest(n) != latest(old) {",
-			to:   "if latest(n) != latest(old) || len(found) > 2 {",
-			test: test{pkg: "./gateway", run: "TestReplacementCanBeInterruptedRepeatedly"},
-		},
-		{
 			name: "sites: a mirror's deletions ignore a clone that lives there",
 			file: dir + "mirror_pins.go",
 			from: "if found, err := Exists(ctx, b, p.Clone); err != nil || !found {",
