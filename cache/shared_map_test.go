@@ -37,6 +37,8 @@ type mapNode struct {
 	e     *Engine
 	level int
 
+	checkpointObjects int // 0 for the default
+
 	noParts, noSpace         atomic.Bool  // GETs of parts other than heads fail; so do writes of layers
 	layerReads, pagesWritten atomic.Int64 // bytes
 }
@@ -55,7 +57,7 @@ func agedParts(t *testing.T, parts uint64, summed bool) *agedBucket {
 func (n *mapNode) boot() {
 	o := n.w.options(n.t)
 	onDemand(&o)
-	o.FormatLevel, o.CheckpointObjects, o.MaxObjectBytes, o.MaxObjectAge = n.level, 0, 1<<20, time.Second
+	o.FormatLevel, o.CheckpointObjects, o.MaxObjectBytes, o.MaxObjectAge = n.level, n.checkpointObjects, 1<<20, time.Second
 	o.FS, o.HomeStore = layerDisk{o.FS, n}, pageMeter{o.HomeStore, n}
 	var err error
 	n.e, err = Open(n.t.Context(), o)
@@ -376,8 +378,10 @@ func TestReplayStaysOffACheckpointWithoutItsParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMapNode(t, agedParts(t, 2, true), formatLevel5)
 		v, other := n.restore(), newMapNode(t, n.agedBucket, formatLevel5)
+		succeed(t, other.e.Close(t.Context()))
+		other.checkpointObjects = 1 // it looks after each object
+		other.boot()
 		other.noParts.Store(true)
-		other.e.opt.CheckpointObjects = 1 // it looks after each object
 		f, err := other.e.Follow(VolumeConfig{ID: n.id, Name: "aged", Bucket: other})
 		succeed(t, errors.Join(err, f.CatchUp(t.Context())))
 		v.scatter(10)
@@ -385,7 +389,7 @@ func TestReplayStaysOffACheckpointWithoutItsParts(t *testing.T) {
 		succeed(t, n.Delete(t.Context(), n.newest().PartKeys()[2:4]...))
 
 		succeed(t, f.CatchUp(t.Context()))
-		synctest.Wait()
+		time.Sleep(10 * time.Minute) // the fetch of the present base gives up, and the look follows
 		other.noParts.Store(false)
 		v.as(other.restore().Volume).sample(10)
 	})
