@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -32,6 +34,11 @@ func (v *Volume) attach(ctx context.Context) error {
 	}
 	v.mu.RUnlock()
 	bucket := v.home.Bucket
+	if at.Position.IsZero() && lineage.EverRestored(want.Generation) { // a replica that has lost its map
+		if newest, err := volumelog.NewestWriter(ctx, bucket, v.id); err != nil || newest == nil || lineage.RestoredSince(newest.Generation, want.Generation) {
+			return cmp.Or(err, errLacksRestore)
+		}
+	}
 	t := v.takeOver()
 	t.holds = want.Holds
 	w, state, err := volumelog.Attach(ctx, bucket, v.id, want, t.replay())

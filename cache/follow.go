@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -18,12 +20,22 @@ type following struct {
 	stored LSN      // the owner says that the bucket has everything up to here
 	load   *loading // the home map is to be brought up to there first
 
+	restored uint64 // the epoch of the restore with which the cluster got the volume, or 0; set before any load
+
 	readBucket time.Time // when follow last did; only it uses this
 }
 
 type loading struct {
 	lsn    LSN
 	loaded func(lsn LSN, epoch uint64)
+}
+
+// SetFirstEpoch names the cluster's first epoch of the volume. Call it before Load. If the volume was
+// restored, a load then counts only if the bucket has that restore.
+func (r *Replica) SetFirstEpoch(epoch uint64) {
+	if epoch > lineage.MinSkip {
+		r.v.follower.restored = epoch - 1
+	}
 }
 
 // behind reports whether the owner has uploaded more than this replica has followed.
@@ -77,7 +89,7 @@ func (v *Volume) follow(ctx context.Context) {
 		local, home := v.local.get().LSN, v.homeLSN()
 		switch {
 		case load != nil:
-			epoch, err := v.loadAtLeast(ctx, load.lsn)
+			epoch, err := f.loadAtLeast(ctx, v, load.lsn)
 			if err == nil {
 				err = v.persistHome(ctx, epoch)
 			}
@@ -87,6 +99,8 @@ func (v *Volume) follow(ctx context.Context) {
 					continue
 				}
 				err = fmt.Errorf("the bucket ends at LSN %d, but LSN %d is required: %w", at, load.lsn, ErrDamaged)
+			}
+			if errors.Is(err, ErrDamaged) {
 				v.log.Warn("a replica cannot be loaded yet", "err", err)
 			}
 			f.mu.Lock()
@@ -121,13 +135,26 @@ func (v *Volume) follow(ctx context.Context) {
 
 // loadAtLeast brings the home map up to lsn or further. A first load stops at lsn if it can: finding
 // the end of the log takes many round trips, for which a new clone would wait.
-func (v *Volume) loadAtLeast(ctx context.Context, lsn LSN) (epoch uint64, err error) {
+//
+// The map must also reach the epoch of the restore. Before that, only the fence shows that its LSNs
+// are not those of the former site, which may have gone on after a rollback of the bucket.
+func (f *following) loadAtLeast(ctx context.Context, v *Volume, lsn LSN) (epoch uint64, err error) {
+	if f.restored != 0 {
+		if newest, err := volumelog.NewestWriter(ctx, v.home.Bucket, v.id); err != nil || newest == nil || newest.Epoch < f.restored {
+			return 0, cmp.Or(err, errLacksRestore)
+		}
+	}
 	if v.homeLSN() == 0 && lsn > 0 {
-		if epoch, err = v.approach(ctx, lsn); err != nil || v.homeLSN() >= lsn {
+		if epoch, err = v.approach(ctx, lsn); err != nil || v.homeLSN() >= lsn && epoch >= f.restored {
 			return epoch, err
 		}
 	}
-	return v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
+	epoch, err = v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
+	if err == nil && epoch < f.restored {
+		err = fmt.Errorf("%w, because the bucket lost the volume's restore while it was being loaded", errEvicted)
+		v.stop(StateFailed, err)
+	}
+	return epoch, err
 }
 
 // dropHome gives up records that the home map has already: a log that begins anew brings them again.

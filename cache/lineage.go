@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -24,6 +25,11 @@ import (
 // bucket knows a later epoch or LSN: its records are valid, and later ones are lost. It is
 // superseded if they know a later generation: the volume went on without its records and has reused
 // their LSNs, so they must never be replayed.
+
+// errLacksRestore refuses to build a map from a bucket that was rolled back to before the volume's
+// restore. The former site may have gone on there, under the same LSNs.
+var errLacksRestore = fmt.Errorf("%w: the bucket lacks the restore that brought the volume to this site: "+
+	"put its objects back, or delete the volume here with --lost and restore it again", ErrDamaged)
 
 // olderThan reports whether the journal lacks what it held when a home map was saved.
 func (r *replayed) olderThan(m home.Meta) bool {
@@ -84,6 +90,9 @@ func (v *Volume) judgeJournal(ctx context.Context, r *replayed, m home.Meta) (ve
 	if incomplete {
 		return verdict{}, fmt.Errorf("%w: the bucket ends at LSN %d and lacks writes that this node has uploaded: is it the right bucket? "+
 			"Complete it and restart, or delete the volume here and restore it from the bucket as it is", ErrDamaged, end)
+	}
+	if lineage.RestoredSince(stored.Generation, r.generation) {
+		return verdict{}, errLacksRestore
 	}
 	return found, nil
 }

@@ -374,3 +374,66 @@ func TestRebuildDoesNotTakeVolumeFromNewOwner(t *testing.T) {
 		}
 	})
 }
+
+// A rollback of the bucket erases a restore. The former site goes on there, and reuses the LSN of a
+// write of the restored volume. No node may then build the restored volume's map from that bucket.
+func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		open := func(w *world) *Engine {
+			o := w.options(t)
+			o.FormatLevel = formatLevel6
+			e, err := Open(t.Context(), o)
+			succeed(t, err)
+			return e
+		}
+		write := func(v *Volume, fill byte) {
+			put(t, v, 0, 3*4096, fill)
+			succeed(t, v.Wait(t.Context(), Object))
+		}
+		former, restored := newWorld(), newWorld()
+		e := open(former)
+		write(create(t, e, former.config("a", 1)), 1)
+		closeEngine(t, e)
+
+		restored = combine(t, restored, restored, former)
+		e = open(restored)
+		v, _, err := e.Restore(t.Context(), restored.config("a", 1))
+		succeed(t, err)
+		write(v, 2)
+		at := v.home.At()
+		generation := v.ownership().Generation
+		closeEngine(t, e)
+		former.run(t, func(v *Volume, _ *eventTrail) { put(t, v, 0, 3*4096, 3); succeed(t, v.e.Drain(t.Context())) })
+
+		combine(t, restored, newWorld(), former).run(t, func(v *Volume, _ *eventTrail) {
+			if s := v.Status(); s.State != StateFailed || !strings.Contains(s.Reason, "lacks the restore") {
+				t.Errorf("a node that has lost its map is %s: %s", s.State, s.Reason)
+			}
+		})
+
+		for bucket, intact := range map[*world]bool{restored: true, former: false} {
+			replica := func() (*Volume, *alone) {
+				w, a := combine(t, newWorld(), newWorld(), bucket), &alone{}
+				e := open(w)
+				t.Cleanup(func() { _ = e.Close(context.Background()) })
+				return a.open(t, e, w.config("a", 1)), a
+			}
+			var loaded atomic.Bool
+			_, a := replica()
+			a.r.SetFirstEpoch(at.Position.Epoch)
+			a.r.Load(LSN(at.LSN), func(LSN, uint64) { loaded.Store(true) })
+			if time.Sleep(time.Minute); loaded.Load() != intact {
+				t.Errorf("intact bucket: %t; a new replica has loaded: %t", intact, loaded.Load())
+			}
+
+			v, a := replica()
+			v.ownedBy(uuid.Nil, 0, generation)
+			succeed(t, a.r.Stand(Standing{Incarnation: [16]byte{1}, Base: LSN(at.LSN), End: LSN(at.LSN)}, 1))
+			synctest.Wait()
+			a.r.Serve(at.Position.Epoch+1, LSN(at.LSN))
+			if time.Sleep(time.Minute); (v.serving() == nil) != intact {
+				t.Errorf("intact bucket: %t; an owner that has lost its map: %v", intact, v.serving())
+			}
+		}
+	})
+}

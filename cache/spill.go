@@ -187,7 +187,7 @@ func (s *spiller) name(h holder, notSpilled error) error {
 }
 
 // errEvicted stops a replica that is to be replaced by an empty one.
-var errEvicted = errors.New("the replica was given up to free the journal for other volumes")
+var errEvicted = errors.New("the replica was given up")
 
 // Evicted reports whether the volume is a replica that was stopped because it cannot follow its
 // bucket and holds up other volumes. Its records are intact. Once it has left the in-sync set,
@@ -201,7 +201,7 @@ func evict(v *Volume) {
 		return
 	}
 	if rep, ok := v.replicator().(interface{ Dispensable() bool }); ok && rep.Dispensable() {
-		v.stop(StateFailed, fmt.Errorf("%w: it %s", errEvicted, why))
+		v.stop(StateFailed, fmt.Errorf("%w to free the journal for other volumes: it %s", errEvicted, why))
 	}
 }
 

@@ -11,6 +11,27 @@ func init() {
 			test: simulated,
 		},
 		{
+			name: "lineage: a replica of a restored volume loads any history",
+			file: "cache/follow.go",
+			from: "if epoch > lineage.MinSkip {",
+			to:   "if epoch > lineage.MinSkip && false {",
+			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
+		},
+		{
+			name: "lineage: an owner without its map adopts the former site's writes",
+			file: "cache/attach.go",
+			from: "if at.Position.IsZero() && lineage.EverRestored(want.Generation) {",
+			to:   "if false {",
+			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
+		},
+		{
+			name: "lineage: a rebuilt map takes the former site's writes",
+			file: "cache/lineage.go",
+			from: "if lineage.RestoredSince(stored.Generation, r.generation) {",
+			to:   "if lineage.RestoredSince(stored.Generation, 0) {",
+			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
+		},
+		{
 			name: "lineage: a missing term has kept every write",
 			file: "internal/lineage/lineage.go",
 			from: "return !adjacent || !t.KeptKnown",

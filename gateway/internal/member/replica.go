@@ -103,6 +103,7 @@ func (r *replica) Open(ctx context.Context, config cache.VolumeConfig) (*cache.V
 		return nil, err
 	}
 	return r.m.opt.Engine.Replicate(ctx, config, func(local *cache.Replica, held cache.Held) cache.Replicator {
+		local.SetFirstEpoch(r.first.Load())
 		g := &gate{Replica: local, recovered: func() bool {
 			c := r.configuration()
 			return c != nil && c.Recovered
