@@ -186,6 +186,9 @@ func (s *site) uploaded() {
 func (s *site) promise() {
 	b := s.bucket
 	b.durable, b.policies, b.snapshots = s.content, []string{s.ack}, map[string]presence{}
+	if s.lowered {
+		b.policies = append(b.policies, "quorum")
+	}
 	for _, name := range s.snapshots {
 		b.snapshots[name] = certain
 	}
@@ -269,6 +272,7 @@ func (s *site) restore(b *bucket) {
 	if !slices.Contains(b.policies, s.ack) && (r.PolicyWarning == "" || !slices.Contains(b.policies, "quorum")) {
 		s.Fatalf("the restore changed the policy from %v to %s: %+v", b.policies, s.ack, r)
 	}
+	s.lowered = s.lowered || r.PolicyWarning != ""
 	if b.owner != nil && b.owner.bucket == b {
 		b.owner.takenAt = s.content
 	}

@@ -29,6 +29,7 @@ type site struct {
 	content content // as acknowledged
 	unsure  content // what it is instead if an unanswered request took effect
 	ack     string
+	lowered bool // a restore has lowered quorum, which the bucket still records
 	// accident is when the site's files were last tampered with. It excuses a refusal or a reported
 	// loss, and is reset once a new write has reached the bucket.
 	accident time.Time
