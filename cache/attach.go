@@ -35,8 +35,12 @@ func (v *Volume) attach(ctx context.Context) error {
 	v.mu.RUnlock()
 	bucket := v.home.Bucket
 	if at.Position.IsZero() && lineage.EverRestored(want.Generation) { // a replica that has lost its map
-		if newest, err := volumelog.NewestWriter(ctx, bucket, v.id); err != nil || newest == nil || lineage.RestoredSince(newest.Generation, want.Generation) {
-			return cmp.Or(err, errLacksRestore)
+		stored, err := volumelog.Inspect(ctx, bucket, v.id, false)
+		if err = cmp.Or(err, stored.Err); err != nil {
+			v.integrity.NoteAttach(volumelog.State{}, err)
+			return err
+		} else if lineage.RestoredSince(stored.Generation, want.Generation) {
+			return errLacksRestore
 		}
 	}
 	t := v.takeOver()

@@ -89,7 +89,7 @@ func (v *Volume) follow(ctx context.Context) {
 		local, home := v.local.get().LSN, v.homeLSN()
 		switch {
 		case load != nil:
-			epoch, err := f.loadAtLeast(ctx, v, load.lsn)
+			epoch, err := f.loadOwn(ctx, v, load.lsn)
 			if err == nil {
 				err = v.persistHome(ctx, epoch)
 			}
@@ -135,24 +135,31 @@ func (v *Volume) follow(ctx context.Context) {
 
 // loadAtLeast brings the home map up to lsn or further. A first load stops at lsn if it can: finding
 // the end of the log takes many round trips, for which a new clone would wait.
-//
-// The map must also reach the epoch of the restore. Before that, only the fence shows that its LSNs
-// are not those of the former site, which may have gone on after a rollback of the bucket.
-func (f *following) loadAtLeast(ctx context.Context, v *Volume, lsn LSN) (epoch uint64, err error) {
-	if f.restored != 0 {
-		if newest, err := volumelog.NewestWriter(ctx, v.home.Bucket, v.id); err != nil || newest == nil || newest.Epoch < f.restored {
-			return 0, cmp.Or(err, errLacksRestore)
-		}
-	}
+func (v *Volume) loadAtLeast(ctx context.Context, lsn LSN) (epoch uint64, err error) {
 	if v.homeLSN() == 0 && lsn > 0 {
-		if epoch, err = v.approach(ctx, lsn); err != nil || v.homeLSN() >= lsn && epoch >= f.restored {
+		if epoch, err = v.approach(ctx, lsn); err != nil || v.homeLSN() >= lsn {
 			return epoch, err
 		}
 	}
-	epoch, err = v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
-	if err == nil && epoch < f.restored {
-		err = fmt.Errorf("%w, because the bucket lost the volume's restore while it was being loaded", errEvicted)
-		v.stop(StateFailed, err)
+	return v.approach(ctx, math.MaxUint64) // all that the bucket has was committed, and a checkpoint may be all that it has
+}
+
+// loadOwn is loadAtLeast that also checks that the log leads from the map to the volume's restore. After
+// a rollback of the bucket, the former site may have supplied the same LSNs.
+func (f *following) loadOwn(ctx context.Context, v *Volume, lsn LSN) (epoch uint64, err error) {
+	if f.restored == 0 {
+		return v.loadAtLeast(ctx, lsn)
+	}
+	if newest, err := volumelog.NewestWriter(ctx, v.home.Bucket, v.id); err != nil || newest == nil || newest.Epoch < f.restored {
+		return 0, cmp.Or(err, errLacksRestore)
+	}
+	if epoch, err = v.loadAtLeast(ctx, lsn); err != nil {
+		return 0, err
+	}
+	at, restore := v.home.At(), volumelog.Receipt{Volume: v.id, Position: volumelog.Position{Epoch: f.restored, Seq: 1}}
+	err = restore.CheckRest(ctx, v.home.Bucket, volumelog.State{Position: at.Position, LSN: at.LSN})
+	if errors.Is(err, volumelog.ErrGap) && backoff.Sleep(ctx, time.Minute) == nil { // its successor downloads the map again
+		v.stop(StateFailed, fmt.Errorf("%w, because its map may be the former site's: %w", errEvicted, err))
 	}
 	return epoch, err
 }

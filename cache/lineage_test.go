@@ -17,9 +17,11 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/homemap"
+	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // eventTrail collects the events of an engine.
@@ -390,28 +392,39 @@ func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 			put(t, v, 0, 3*4096, fill)
 			succeed(t, v.Wait(t.Context(), Object))
 		}
-		former, restored := newWorld(), newWorld()
-		e := open(former)
+		former := newWorld()
+		e, restored := open(former), former
 		write(create(t, e, former.config("a", 1)), 1)
 		closeEngine(t, e)
 
-		restored = combine(t, restored, restored, former)
-		e = open(restored)
-		v, _, err := e.Restore(t.Context(), restored.config("a", 1))
-		succeed(t, err)
-		write(v, 2)
-		at := v.home.At()
-		generation := v.ownership().Generation
-		closeEngine(t, e)
+		var at home.Meta
+		var epoch, generation uint64
+		for _, writes := range []bool{true, false} { // no data follows the second restore
+			restored = combine(t, newWorld(), newWorld(), restored)
+			e = open(restored)
+			v, _, err := e.Restore(t.Context(), restored.config("a", 1))
+			if succeed(t, err); writes {
+				write(v, 2)
+			}
+			time.Sleep(time.Second)
+			at, epoch, generation = v.home.At(), v.ownership().Epoch, v.ownership().Generation
+			closeEngine(t, e)
+		}
 		former.run(t, func(v *Volume, _ *eventTrail) { put(t, v, 0, 3*4096, 3); succeed(t, v.e.Drain(t.Context())) })
 
-		combine(t, restored, newWorld(), former).run(t, func(v *Volume, _ *eventTrail) {
-			if s := v.Status(); s.State != StateFailed || !strings.Contains(s.Reason, "lacks the restore") {
-				t.Errorf("a node that has lost its map is %s: %s", s.State, s.Reason)
-			}
-		})
+		// The restored volume's owner may also have uploaded after the rollback.
+		mixed := combine(t, newWorld(), newWorld(), former)
+		key := volumelog.LogKey(former.config("a", 1).ID, volumelog.Position{Epoch: epoch})
+		body, err := restored.bucket.Get(t.Context(), key, 1<<20)
+		succeed(t, errors.Join(err, mixed.bucket.PutIfAbsent(t.Context(), key, body)))
 
-		for bucket, intact := range map[*world]bool{restored: true, former: false} {
+		for bucket, intact := range map[*world]bool{restored: true, former: false, mixed: false} {
+			combine(t, restored, newWorld(), bucket).run(t, func(v *Volume, _ *eventTrail) {
+				if (v.serving() == nil) != intact {
+					t.Errorf("intact bucket: %t; a single node that has lost its map: %v", intact, v.serving())
+				}
+			})
+
 			replica := func() (*Volume, *alone) {
 				w, a := combine(t, newWorld(), newWorld(), bucket), &alone{}
 				e := open(w)
@@ -420,7 +433,7 @@ func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 			}
 			var loaded atomic.Bool
 			_, a := replica()
-			a.r.SetFirstEpoch(at.Position.Epoch)
+			a.r.SetFirstEpoch(epoch)
 			a.r.Load(LSN(at.LSN), func(LSN, uint64) { loaded.Store(true) })
 			if time.Sleep(time.Minute); loaded.Load() != intact {
 				t.Errorf("intact bucket: %t; a new replica has loaded: %t", intact, loaded.Load())
@@ -430,7 +443,7 @@ func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 			v.ownedBy(uuid.Nil, 0, generation)
 			succeed(t, a.r.Stand(Standing{Incarnation: [16]byte{1}, Base: LSN(at.LSN), End: LSN(at.LSN)}, 1))
 			synctest.Wait()
-			a.r.Serve(at.Position.Epoch+1, LSN(at.LSN))
+			a.r.Serve(epoch+1, LSN(at.LSN))
 			if time.Sleep(time.Minute); (v.serving() == nil) != intact {
 				t.Errorf("intact bucket: %t; an owner that has lost its map: %v", intact, v.serving())
 			}

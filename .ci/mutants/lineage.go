@@ -18,6 +18,13 @@ func init() {
 			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
 		},
 		{
+			name: "lineage: a replica trusts a later epoch that its map does not lead to",
+			file: "cache/follow.go",
+			from: "Epoch: f.restored, Seq: 1}",
+			to:   "Epoch: 1, Seq: 1}",
+			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
+		},
+		{
 			name: "lineage: an owner without its map adopts the former site's writes",
 			file: "cache/attach.go",
 			from: "if at.Position.IsZero() && lineage.EverRestored(want.Generation) {",
