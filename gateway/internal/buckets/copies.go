@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -54,6 +55,20 @@ func CheckRecords(ctx context.Context, b objectstore.Bucket, id uuid.UUID, waive
 		return report.Disk, api.Errorf(api.CodeUnavailable, "%w", Advised(err))
 	}
 	return report.Disk, Refusal(id, report.Err(waived...))
+}
+
+// CheckBeforeRestore is CheckRecords for a volume that may be absent. A first copy can begin at any
+// moment, so the lack of its mark counts only after the volume has been seen in the bucket.
+func CheckBeforeRestore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, waived ...error) (volumelog.Disk, error) {
+	seen, err := volumelog.Exists(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: 2 * time.Second}), id)
+	if err != nil {
+		return volumelog.Disk{}, api.Errorf(api.CodeUnavailable, "%w", Advised(err))
+	}
+	disk, err := CheckRecords(ctx, b, id, waived...)
+	if err == nil && !seen {
+		err = fmt.Errorf("%w: %v", volumelog.ErrNoVolume, id)
+	}
+	return disk, err
 }
 
 // DiskObstacles are for a caller of CheckRecords to waive if it reads only the log or a snapshot.

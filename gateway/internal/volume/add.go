@@ -170,7 +170,7 @@ func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *ca
 	if entry.Identity != uuid.Nil {
 		waived = append(waived, volumelog.ErrDiskUnreadable)
 	}
-	disk, err := buckets.CheckRecords(ctx, bucket, entry.ID, waived...)
+	disk, err := buckets.CheckBeforeRestore(ctx, bucket, entry.ID, waived...)
 	if entry.Identity = cmp.Or(entry.Identity, disk.Identity); err == nil && entry.Identity != uuid.Nil {
 		err = rules.Require(new(s.opt.Catalog.State()), rules.NewIdentity)
 	}
