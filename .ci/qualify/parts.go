@@ -51,7 +51,8 @@ var parts = []part{
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
 	{name: "soak-sites-1", lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`, env: siteSeeds(0)},
-	{name: "soak-sites-2", lane: background, shell: strings.Join(siteSeeds(1), " ") + " go test -count=1 -vet=off -v -timeout 3h -run 'TestSimulation$' ./gateway"},
+	{name: "soak-sites-2", lane: background, shell: simulateSites(1)},
+	{name: "soak-sites-3", lane: background, shell: simulateSites(2)},
 	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
 	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
@@ -64,12 +65,16 @@ var parts = []part{
 
 // firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
-const firstSiteSeed = 3_000_001
+const firstSiteSeed = 3_100_001
 
-// siteSeeds returns the environment for one half of those seeds.
-func siteSeeds(half int) []string {
-	first := firstSiteSeed + half*1500
-	return []string{"GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("ISERGATE_SEEDS=%d-%d", first, first+1499)}
+// siteSeeds returns the environment for one third of those seeds.
+func siteSeeds(third int) []string {
+	first := firstSiteSeed + third*1000
+	return []string{"GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("ISERGATE_SEEDS=%d-%d", first, first+999)}
+}
+
+func simulateSites(third int) string {
+	return strings.Join(siteSeeds(third), " ") + " go test -count=1 -vet=off -v -timeout 3h -run 'TestSimulation$' ./gateway"
 }
 
 // sizes fit the tiers into four hours. The tiers' own make targets run them at full size.
