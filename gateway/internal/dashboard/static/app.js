@@ -204,6 +204,7 @@ Put back the missing key or objects, or repair a mirror with \`isergate mirror w
 - A volume lives in the mirror's bucket. Give that bucket a mirror of its own, with \`isergate mirror add NAME URL --from BUCKET\`.
 - Its \`--rate\` is too low for the hosts' writes. Raise it with \`isergate mirror set NAME --rate RATE\`.
 - The mirror expires or archives objects. Remove that lifecycle rule, retrieve the objects, and run \`isergate mirror wait NAME --verify\`.
+- A restore refuses a volume's copy. Repair the cause that \`mirror list\` names, and run \`isergate mirror wait NAME\`. Otherwise the next check can be an hour away.
 - A promotion could not bring the former site's mirror. Add one, or run \`isergate standby publish\` to continue without.
 
 ## purge_suspended
