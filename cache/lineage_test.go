@@ -377,8 +377,8 @@ func TestRebuildDoesNotTakeVolumeFromNewOwner(t *testing.T) {
 	})
 }
 
-// A rollback of the bucket erases a restore. The former site goes on there, and reuses the LSN of a
-// write of the restored volume. No node may then build the restored volume's map from that bucket.
+// A bucket rollback erases a restore, and the former site reuses the restored volume's LSNs.
+// No node may build the map from that bucket.
 func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		open := func(w *world) *Engine {

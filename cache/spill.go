@@ -190,7 +190,8 @@ func (s *spiller) name(h holder, notSpilled error) error {
 var errEvicted = errors.New("the replica was given up")
 
 // Evicted reports whether the volume is a replica that was stopped because it cannot follow its
-// bucket and holds up other volumes. Its records are intact. Once it has left the in-sync set,
+// bucket and holds up other volumes, or because its map may be another site's.
+// Its records are intact. Once it has left the in-sync set,
 // Engine.Forget frees them, and Engine.Replicate starts an empty replica.
 func (v *Volume) Evicted() bool { return errors.Is(v.over(), errEvicted) }
 
