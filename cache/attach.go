@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,9 +34,7 @@ func (v *Volume) attach(ctx context.Context) error {
 	v.mu.RUnlock()
 	bucket := v.home.Bucket
 	if at.Position.IsZero() && lineage.EverRestored(want.Generation) { // a replica that has lost its map
-		stored, err := volumelog.Inspect(ctx, bucket, v.id, false)
-		if err = cmp.Or(err, stored.Err); err != nil {
-			v.integrity.NoteAttach(volumelog.State{}, err)
+		if stored, err := v.inspectStored(ctx); err != nil {
 			return err
 		} else if lineage.RestoredSince(stored.Generation, want.Generation) {
 			return errLacksRestore

@@ -76,7 +76,7 @@ func (f *following) fromOwner(ctx context.Context, v *Volume, lsn LSN) bool {
 
 // follow keeps the home map up to date while another node destages, until ctx ends.
 func (v *Volume) follow(ctx context.Context) {
-	f := &v.follower
+	f, untilRepaired := &v.follower, backoff.New(time.Second, 30*time.Second)
 	for ctx.Err() == nil && v.over() == nil {
 		f.mu.Lock()
 		load, stored := f.load, f.stored
@@ -108,7 +108,11 @@ func (v *Volume) follow(ctx context.Context) {
 				f.load = load
 			}
 			f.mu.Unlock()
-			if backoff.Sleep(ctx, time.Second) != nil {
+			pause := time.Second
+			if errors.Is(err, errLacksRestore) {
+				pause = untilRepaired.Next()
+			}
+			if backoff.Sleep(ctx, pause) != nil {
 				return // the next role that follows goes on with it
 			}
 			continue

@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -425,11 +426,15 @@ func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 				}
 			})
 
+			var counted *faulty.Bucket
 			replica := func() (*Volume, *alone) {
 				w, a := combine(t, newWorld(), newWorld(), bucket), &alone{}
 				e := open(w)
 				t.Cleanup(func() { _ = e.Close(context.Background()) })
-				return a.open(t, e, w.config("a", 1)), a
+				cfg := w.config("a", 1)
+				counted = faulty.Wrap(cfg.Bucket)
+				cfg.Bucket = counted
+				return a.open(t, e, cfg), a
 			}
 			var loaded atomic.Bool
 			_, a := replica()
@@ -437,6 +442,10 @@ func TestMapIsNotBuiltFromTheFormerSitesWrites(t *testing.T) {
 			a.r.Load(LSN(at.LSN), func(LSN, uint64) { loaded.Store(true) })
 			if time.Sleep(time.Minute); loaded.Load() != intact {
 				t.Errorf("intact bucket: %t; a new replica has loaded: %t", intact, loaded.Load())
+			}
+			before := counted.Calls(objectstore.OpList)
+			if time.Sleep(10 * time.Minute); counted.Calls(objectstore.OpList)-before > 200 {
+				t.Errorf("intact bucket: %t; %d listings in ten minutes", intact, counted.Calls(objectstore.OpList)-before)
 			}
 
 			v, a := replica()
