@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // The model records what the gateways owe. A command that may destroy something is permitted to as
@@ -87,8 +88,8 @@ type modelStored struct {
 	owner      *modelCopy // the last to take the volume over in this bucket
 	damaged    bool       // by a rollback or an accepted loss
 	rolledBack bool       // only by a rollback
-	// survivors were listed at the time of the rollback. They or their mirrors may upload beyond the
-	// lost objects, which stops a restore until the log is repaired.
+	// survivors were listed or mirrored at the time of the rollback. They or their mirrors may upload
+	// beyond the lost objects, which stops a restore until the log is repaired.
 	survivors []*modelCopy
 }
 
@@ -219,7 +220,7 @@ func (v *modelVolume) rollBack(b *modelBucket) {
 		v.states, v.next[blank] = v.states.with(blank), v.next[blank].with(v.imported...)
 	}
 	for x := v; x != nil; x = x.parent {
-		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, (*modelCopy).isListed)...)
+		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, b.mayReceive)...)
 	}
 }
 
@@ -229,10 +230,14 @@ func (v *modelVolume) updateSurvivors(b *modelBucket) {
 	if v.parent != nil {
 		all = append(those(v.parent.in(b).survivors, func(c *modelCopy) bool { return !slices.Contains(all, c) }), all...)
 	}
-	v.in(b).survivors = those(all, (*modelCopy).isListed)
+	v.in(b).survivors = those(all, b.mayReceive)
 }
 
-func (c *modelCopy) isListed() bool { return !c.gone }
+// mayReceive reports whether a copy's site may still upload the volume to b. A mirror also copies the
+// volumes that its site has deleted without a purge.
+func (b *modelBucket) mayReceive(c *modelCopy) bool {
+	return !c.gone || c.bucket != b && slices.ContainsFunc(c.site.state.Mirrors, func(m catalog.Mirror) bool { return m.URL == b.url })
+}
 
 // unlist ends the copy.
 func (c *modelCopy) unlist() {
