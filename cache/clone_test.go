@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -212,6 +213,34 @@ func TestSnapshotOfFlattenedCloneKeepsParent(t *testing.T) {
 		r.purge(2)
 		r.wantGone(1)
 		r.want(grandchild, "baaa")
+	})
+}
+
+// A rollback of the bucket has erased a restore, and both sites go on. The former site's flatten says
+// nothing about the restored clone.
+func TestFormerSitesFlattenKeepsThePin(t *testing.T) {
+	withFamily(t, func(t *testing.T, r *familyRig) {
+		clone := r.clone(r.v, 2)
+		pins := []volumelog.Pin{{Clone: clone.id, Snapshot: r.v.Snapshots()[0].Position}}
+		wantReleased := func(want int) {
+			t.Helper()
+			if released, err := volumelog.ReleasedPins(t.Context(), r.w.bucket, pins); err != nil || len(released) != want {
+				t.Fatalf("%d pins are released, want %d: %v", len(released), want, err)
+			}
+		}
+		r.settle()
+		other := newFamilySite(t, combine(t, newWorld(), newWorld(), r.w))
+		restored := other.restore(2)
+		other.write(restored, "_b")
+		other.settle()
+
+		succeed(t, clone.Flatten(t.Context(), nil))
+		wantReleased(1)
+		for _, o := range other.objects(2, fmt.Sprintf("log/%016x/", restored.ownership().Epoch)) {
+			body, err := other.w.bucket.Get(t.Context(), o.Key, o.Size)
+			succeed(t, errors.Join(err, r.w.bucket.PutIfAbsent(t.Context(), o.Key, body)))
+		}
+		wantReleased(0)
 	})
 }
 

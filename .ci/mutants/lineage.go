@@ -39,6 +39,13 @@ func init() {
 			test: engine("TestMapIsNotBuiltFromTheFormerSitesWrites"),
 		},
 		{
+			name: "lineage: a former site's flatten releases the pin of a restored clone",
+			file: "objectstore/volumelog/pins.go",
+			from: "current.Origin(); needed || err != nil {",
+			to:   "current.Origin(); needed && false {",
+			test: engine("TestFormerSitesFlattenKeepsThePin"),
+		},
+		{
 			name: "lineage: a missing term has kept every write",
 			file: "internal/lineage/lineage.go",
 			from: "return !adjacent || !t.KeptKnown",

@@ -73,6 +73,13 @@ func pinReleased(ctx context.Context, p Pin, b objectstore.Bucket) (bool, error)
 	if parent, needed := older.Snapshots.Origin(); parent.Position != p.Snapshot || needed {
 		return false, nil
 	}
+	// After a rollback of the bucket, that checkpoint may be a former site's, which flattened its own copy.
+	current, err := ReadSnapshotTable(ctx, b, p.Clone, nil)
+	if errors.Is(err, ErrPurged) {
+		return false, nil // the purge sweeps the ancestors
+	} else if _, needed := current.Origin(); needed || err != nil {
+		return false, err
+	}
 	kept, err := listKeptPins(ctx, b, p.Clone) // in a mirror, its own clones may still inherit
 	for _, q := range kept {
 		if q.Snapshot.Epoch <= p.Snapshot.Epoch {
