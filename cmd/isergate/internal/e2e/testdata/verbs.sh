@@ -121,8 +121,10 @@ step_no_invalidate() {
 	step_qualify off
 }
 
-# With one thread the provider would not spin.
-suite() { GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v "$@" | grep -v '^==='; }
+# With one thread the provider would not spin. The tests that are left out need the stand-in adapter.
+suite() {
+	GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v -test.skip '^Test(StandInAdapter|Target)$' "$@" | grep -v '^==='
+}
 step_suite() {
 	suite
 	# With a delay, siw completes requests before their data arrives.
