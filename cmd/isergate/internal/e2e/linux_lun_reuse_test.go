@@ -108,7 +108,8 @@ multipathd reconfigure
 for path in $(paths); do until_true 60 sg_inq /dev/$path; refused /dev/$path 'after a failover'; done
 map_refused $x 'after a failover'
 for path in $(paths); do try_tools /dev/$path; done
-udevadm settle
+# The reconfiguration may end late and queue I/O again, which blocks udev's reads of the map.
+until_true 120 eval 'multipathd disablequeueing maps >/dev/null; udevadm settle --timeout 3'
 multipath -ll
 if [ -e $x ]; then map_refused $x 'after the tools'; fi
 
