@@ -98,6 +98,9 @@ func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (g
 		s.failf("%s%s at %s is unreadable: %v", c.name, suffix, c.site.name, err)
 	case err != nil:
 		s.counts["reads that a fault explains"]++
+	case !want.has(got) && suffix == "" && c.states.has(got) && c.mayReadAnotherSite():
+		s.counts["reads of another site's data below format level 6"]++
+		c.change(false, func(modelImage) modelImages { return modelImages{got} })
 	case !want.has(got):
 		s.failf("%s%s at %s reads %v, want %v", c.name, suffix, c.site.name, got, want)
 	default:

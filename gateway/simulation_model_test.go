@@ -151,6 +151,8 @@ type modelCopy struct {
 	purging bool // a command may purge it
 	gone    bool
 
+	sharesKeys bool // it was restored below format level 6
+
 	contested   [2]bool // another site may have taken it over in that bucket
 	publishedIn [2]bool // its site has published it there, as its bucket or mirror
 }
@@ -167,6 +169,12 @@ func (c *modelCopy) mayPurge() bool { return c.purging || !c.gone && c.expired(t
 
 // mayFail reports whether the copy may be unreadable for good. It must never return wrong data.
 func (c *modelCopy) mayFail() bool { return c.fenced || c.damaged || c.leaving || c.mayPurge() }
+
+// mayReadAnotherSite reports whether a rollback has freed the copy's object keys for another site.
+func (c *modelCopy) mayReadAnotherSite() bool {
+	uploads := func(other *modelCopy) bool { return other.site != c.site && c.bucket.mayReceive(other) }
+	return c.sharesKeys && c.damaged && c.bucket.rolledBack && slices.ContainsFunc(c.copies, uploads)
+}
 
 // change records a write or a rollback, which has perhaps not happened unless it is certain.
 func (c *modelCopy) change(certain bool, apply func(modelImage) modelImages) {

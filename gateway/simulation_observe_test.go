@@ -145,6 +145,7 @@ func (s *simulation) adopt(site *modelSite, listed api.Volume) *modelCopy {
 		s.tracef("  %s is %s", c.name, c.id)
 	}
 	c.kept = those(c.kept, func(x *modelSnapshot) bool { return !x.deleted })
+	c.sharesKeys = len(c.copies) > 0 && site.state.RequireLevel6("a restore's own keys") != nil
 	c.site, c.copies, site.copies, s.lastVolume = site, append(c.copies, c), append(site.copies, c), c.modelVolume
 	return c
 }
