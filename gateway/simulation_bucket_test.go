@@ -203,6 +203,21 @@ func (s *simulation) lostPin(v *modelVolume, b *modelBucket) bool {
 	return len(ancestors) > 0
 }
 
+// exposeClones records that the new owner of v may delete the data of the clones that lost their pins.
+func (s *simulation) exposeClones(v *modelVolume, b *modelBucket) {
+	family, exposed := []*modelVolume{v}, []*modelVolume{}
+	for _, x := range s.volumes { // parents come first
+		if !slices.Contains(family, x.parent) {
+			continue
+		}
+		if family = append(family, x); slices.Contains(exposed, x.parent) || s.lostPin(x, b) {
+			exposed = append(exposed, x)
+			x.damage(b)
+			s.counts["clones that lost their pins at format level 4"]++
+		}
+	}
+}
+
 // hasAcceptedLoss reports whether an operator's acceptance of a loss has reached a bucket. A mirror
 // then follows its source past the missing object, and a restore needs --allow-loss.
 func (s *simulation) hasAcceptedLoss(v *modelVolume, b *modelBucket) bool {

@@ -88,6 +88,7 @@ func (s *simulation) observe(site *modelSite) {
 				c.fenced = true
 			}
 			c.takeOver(s.bucketAt(listed.Bucket))
+			s.exposeClones(c.modelVolume, c.bucket)
 			if c.in(c.bucket).damaged = c.damaged; !c.damaged {
 				c.in(c.bucket).survivors = nil
 			}
