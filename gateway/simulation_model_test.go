@@ -224,11 +224,16 @@ func (v *modelVolume) rollBack(b *modelBucket) {
 	lossAccepted := v.in(b).damaged && !v.in(b).rolledBack
 	v.damage(b)
 	v.in(b).rolledBack = !lossAccepted
-	if blank := (modelImage{}); v.imported != nil { // its site may upload it again, without the import's record
-		v.states, v.next[blank] = v.states.with(blank), v.next[blank].with(v.imported...)
-	}
+	v.mayPrecedeImport() // its site may upload it again, without the import's record
 	for x := v; x != nil; x = x.parent {
 		v.in(b).survivors = append(v.in(b).survivors, those(x.copies, b.mayReceive)...)
+	}
+}
+
+// mayPrecedeImport allows the state before the end of the volume's import.
+func (v *modelVolume) mayPrecedeImport() {
+	if blank := (modelImage{}); v.imported != nil {
+		v.states, v.next[blank] = v.states.with(blank), v.next[blank].with(v.imported...)
 	}
 }
 

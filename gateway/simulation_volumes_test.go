@@ -102,7 +102,8 @@ func (t simTurn) restore(v *modelVolume, b *modelBucket, r api.RestoreVolume) er
 		v.fenceOthers(t.site, b)
 		if r.AllowLoss && v.in(b).floor == nil {
 			v.damage(b)
-			a.damaged, v.lossAccepted = true, true
+			v.mayPrecedeImport()
+			a.content, a.damaged, v.lossAccepted = v.states, true, true
 		}
 	}
 	return err
