@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -120,6 +121,9 @@ func (d *Document) Assign(text string) error {
 	key, value, found := strings.Cut(text, "=")
 	if key, value = strings.TrimSpace(key), strings.TrimSpace(value); !found || slices.Contains(strings.Split(key, "."), "") {
 		return fmt.Errorf("invalid setting %.80q: use KEY=VALUE, as in memory=4GiB", text)
+	}
+	if !utf8.ValidString(text) {
+		return fmt.Errorf("invalid setting %.80q: it is not UTF-8 text", text)
 	}
 	isCollection := strings.HasPrefix(value, "[") && strings.HasSuffix(value, "]") || strings.HasPrefix(value, "{")
 	if !isCollection {

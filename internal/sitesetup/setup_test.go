@@ -55,7 +55,7 @@ encryption:
 }
 
 func FuzzAssign(f *testing.F) {
-	for _, value := range []string{"a.b=c", "memory=4GiB", "gc=", "name=null", "x=a: b # c", "p=[a, b]", "l=[::1]:80", "m={a: {b: 1}}", "=", "name.x=\n-"} {
+	for _, value := range []string{"a.b=c", "memory=4GiB", "gc=", "name=null", "x=a: b # c", "p=[a, b]", "l=[::1]:80", "m={a: {b: 1}}", "=", "name.x=\n-", "a.\xcd\xcd\xcd\xcd\xcd\xcdb=c"} {
 		f.Add(firstNode, value)
 	}
 	f.Fuzz(func(t *testing.T, file, assignment string) {
