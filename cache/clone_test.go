@@ -236,9 +236,23 @@ func TestFormerSitesFlattenKeepsThePin(t *testing.T) {
 
 		succeed(t, clone.Flatten(t.Context(), nil))
 		wantReleased(1)
-		for _, o := range other.objects(2, fmt.Sprintf("log/%016x/", restored.ownership().Epoch)) {
-			body, err := other.w.bucket.Get(t.Context(), o.Key, o.Size)
-			succeed(t, errors.Join(err, r.w.bucket.PutIfAbsent(t.Context(), o.Key, body)))
+		uploadAgain := func(dir string) {
+			for _, o := range other.objects(2, dir) {
+				if body, err := other.w.bucket.Get(t.Context(), o.Key, o.Size); err != nil {
+					t.Fatal(err)
+				} else if err := r.w.bucket.PutIfAbsent(t.Context(), o.Key, body); !errors.Is(err, objectstore.ErrExists) {
+					succeed(t, err)
+				}
+			}
+		}
+		uploadAgain(fmt.Sprintf("log/%016x/", restored.ownership().Epoch))
+		wantReleased(0) // the log has a gap
+
+		succeed(t, restored.home.WriteCheckpoint(t.Context()))
+		uploadAgain("checkpoint")
+		table, err := volumelog.ReadSnapshotTable(t.Context(), r.w.bucket, clone.id, nil)
+		if _, inherits := table.Origin(); err != nil || !inherits {
+			t.Fatalf("the log does not end with the restored clone: %v", err)
 		}
 		wantReleased(0)
 	})
