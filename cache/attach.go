@@ -34,7 +34,7 @@ func (v *Volume) attach(ctx context.Context) error {
 	v.mu.RUnlock()
 	bucket := v.home.Bucket
 	if at.Position.IsZero() && lineage.EverRestored(want.Generation) { // a replica that has lost its map
-		if stored, err := v.inspectStored(ctx); err != nil {
+		if stored, err := v.integrity.InspectStored(ctx); err != nil {
 			return err
 		} else if lineage.RestoredSince(stored.Generation, want.Generation) {
 			return errLacksRestore

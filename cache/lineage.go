@@ -2,7 +2,6 @@ package cache
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,15 +52,6 @@ type verdict struct {
 	stale, superseded bool
 }
 
-// inspectStored returns what the bucket would restore. Damage is an error, and shows in the status.
-func (v *Volume) inspectStored(ctx context.Context) (volumelog.VolumeInfo, error) {
-	stored, err := volumelog.Inspect(ctx, v.home.Bucket, v.id, false)
-	if err = cmp.Or(err, stored.Err); err != nil {
-		v.integrity.NoteAttach(volumelog.State{}, err)
-	}
-	return stored, err
-}
-
 // judgeJournal compares the journal with the bucket, and with m, the saved home map if that was
 // complete. It changes nothing, so a refusal can be undone by mounting the right disk or bucket.
 func (v *Volume) judgeJournal(ctx context.Context, r *replayed, m home.Meta) (verdict, error) {
@@ -72,7 +62,7 @@ func (v *Volume) judgeJournal(ctx context.Context, r *replayed, m home.Meta) (ve
 	var stored volumelog.VolumeInfo
 	opened := uint64(0) // the newest epoch, if its owner opened it
 	if newest != nil {
-		if stored, err = v.inspectStored(ctx); err != nil {
+		if stored, err = v.integrity.InspectStored(ctx); err != nil {
 			return verdict{}, err
 		}
 		if newest.Kind == volumelog.KindOpen {

@@ -249,6 +249,15 @@ func (c *Checker) NoteAttach(state volumelog.State, err error) {
 	}
 }
 
+// InspectStored returns what the bucket would restore. Damage is an error, and shows in the status.
+func (c *Checker) InspectStored(ctx context.Context) (volumelog.VolumeInfo, error) {
+	stored, err := volumelog.Inspect(ctx, c.home.Bucket, c.env.ID, false)
+	if err = cmp.Or(err, stored.Err); err != nil {
+		c.NoteAttach(volumelog.State{}, err)
+	}
+	return stored, err
+}
+
 // Unreadable announces that the data of x is missing or corrupt, and returns the error for a read.
 // x may be in the journal.
 func Unreadable(env *work.Env, x *extent.Extent, cause error) error {
