@@ -172,7 +172,9 @@ func (c *modelCopy) mayFail() bool { return c.fenced || c.damaged || c.leaving |
 
 // mayReadAnotherSite reports whether a rollback has freed the copy's object keys for another site.
 func (c *modelCopy) mayReadAnotherSite() bool {
-	uploads := func(other *modelCopy) bool { return other.site != c.site && c.bucket.mayReceive(other) }
+	uploads := func(other *modelCopy) bool {
+		return other.site != c.site && (other.bucket == c.bucket && !other.gone || c.bucket.mirrors(other))
+	}
 	return c.sharesKeys && c.damaged && c.bucket.rolledBack && slices.ContainsFunc(c.copies, uploads)
 }
 
@@ -246,10 +248,13 @@ func (v *modelVolume) updateSurvivors(b *modelBucket) {
 	v.in(b).survivors = those(all, b.mayReceive)
 }
 
-// mayReceive reports whether a copy's site may still upload the volume to b. A mirror also copies the
-// volumes that its site has deleted without a purge.
-func (b *modelBucket) mayReceive(c *modelCopy) bool {
-	return !c.gone || c.bucket != b && slices.ContainsFunc(c.site.state.Mirrors, func(m catalog.Mirror) bool { return m.URL == b.url })
+// mayReceive reports whether a copy's site may still upload the volume to b.
+func (b *modelBucket) mayReceive(c *modelCopy) bool { return !c.gone || b.mirrors(c) }
+
+// mirrors reports whether b is a mirror at the copy's site. A mirror also copies a deleted volume, and
+// what a purged one keeps for its clones.
+func (b *modelBucket) mirrors(c *modelCopy) bool {
+	return c.bucket != b && slices.ContainsFunc(c.site.state.Mirrors, func(m catalog.Mirror) bool { return m.URL == b.url })
 }
 
 // unlist ends the copy.
