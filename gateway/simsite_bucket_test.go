@@ -85,6 +85,7 @@ type simLink struct {
 	bucket   *simBucket
 	requests atomic.Int64
 	changes  atomic.Int64 // puts and deletions that reached the bucket
+	uploads  sync.Map     // from a volume's UUID to the time of the last put of one of its objects
 
 	mu     sync.Mutex
 	faults linkFaults
@@ -223,7 +224,14 @@ func (s simStore) PutIfAbsent(ctx context.Context, key string, body []byte) erro
 	if strings.HasPrefix(key, "probe/") && strings.HasSuffix(key, "/large") {
 		body = nil // it is costly to copy, and never read
 	}
-	return s.request(ctx, objectstore.OpPut, func(b objectstore.Bucket) error { return b.PutIfAbsent(ctx, key, body) }, key)
+	return s.request(ctx, objectstore.OpPut, func(b objectstore.Bucket) error {
+		err := b.PutIfAbsent(ctx, key, body)
+		if rest, ok := strings.CutPrefix(key, "volumes/"); ok && err == nil {
+			id, _, _ := strings.Cut(rest, "/")
+			s.uploads.Store(id, time.Now())
+		}
+		return err
+	}, key)
 }
 
 func (s simStore) Delete(ctx context.Context, keys ...string) error {

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"slices"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -47,7 +48,7 @@ func (s *simulation) checkStored(v *modelVolume, b *modelBucket) trialRestore {
 
 // checkClaim checks a gateway's claim that a bucket has all of a copy.
 func (s *simulation) checkClaim(claim string, c *modelCopy, b *modelBucket) {
-	if c.mayPurge() || c.fenced && c.mayBePurged(b) {
+	if c.mayPurge() || c.fenced && c.mayBePurged(b) || s.racesWithSurvivor(c, b) {
 		return
 	}
 	r := s.checkStored(c.modelVolume, b)
@@ -60,6 +61,16 @@ func (s *simulation) checkClaim(claim string, c *modelCopy, b *modelBucket) {
 		}
 	}
 	s.counts["check: "+claim]++
+}
+
+// racesWithSurvivor reports whether another site that has outlived a rollback has uploaded the volume
+// or an ancestor during the action. That may have been after the gateway read the bucket.
+func (s *simulation) racesWithSurvivor(c *modelCopy, b *modelBucket) bool {
+	synctest.Wait()
+	return slices.ContainsFunc(c.in(b).survivors, func(other *modelCopy) bool {
+		at, uploaded := other.site.link(b.shared).uploads.Load(other.id)
+		return other.site != c.site && uploaded && at.(time.Time).After(s.actionBegan)
+	})
 }
 
 const mirrorWait = "a wait for a mirror"

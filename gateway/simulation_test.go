@@ -45,6 +45,8 @@ type simulation struct {
 	weights map[simTheme]float64
 	serial  uint32
 
+	actionBegan time.Time
+
 	sites      []*modelSite
 	buckets    [2]*modelBucket
 	volumes    []*modelVolume
@@ -180,7 +182,7 @@ func (s *simulation) step(a simAction, t simTurn) {
 func (t simTurn) perform(name string, run func(simTurn)) {
 	ctx, cancel := context.WithTimeout(t.t.Context(), commandTimeout)
 	defer cancel()
-	t.action, t.ctx, t.api = name, ctx, t.client(t.site)
+	t.action, t.ctx, t.api, t.actionBegan = name, ctx, t.client(t.site), time.Now()
 	run(t)
 }
 
