@@ -191,12 +191,18 @@ func (s *simulation) readStamp(b objectstore.Bucket, keys *volumelog.Keys, id uu
 	return stampOf(payloads[0][off:]), nil
 }
 
-// lostPin reports whether a purged clone was restored in a mirror while the release of its pin was on
-// the way there. Format level 4 has no record that could keep the pin. The clone must still restore
-// whole, but needs --allow-loss.
-func (s *simulation) lostPin(v *modelVolume, b *modelBucket) bool {
+// revivedIn reports whether the volume or an ancestor was restored in b, and purged in the other bucket.
+func (v *modelVolume) revivedIn(b *modelBucket) bool {
 	purgedElsewhere := func(c *modelCopy) bool { return c.bucket != b && (c.purging || c.expired(time.Now())) }
-	if s.firstLevel != 4 || v.in(b).owner == nil || !slices.ContainsFunc(v.copies, purgedElsewhere) {
+	revived := v.in(b).owner != nil && slices.ContainsFunc(v.copies, purgedElsewhere)
+	return revived || v.parent != nil && v.parent.revivedIn(b)
+}
+
+// lostPin reports whether a purged clone was restored in a mirror while the release of its pin was on
+// the way there. Format level 4 has no record that could keep the pin. The clone and its own clones
+// must still restore whole, but need --allow-loss.
+func (s *simulation) lostPin(v *modelVolume, b *modelBucket) bool {
+	if s.firstLevel != 4 || !v.revivedIn(b) {
 		return false
 	}
 	ancestors, _ := (&volumelog.Pair{To: b.shared.raw()}).Unpinned(s.t.Context(), uuid.MustParse(v.id))
