@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,4 +72,48 @@ func TestRestoreAllOf200Volumes(t *testing.T) {
 			}
 		}
 	})
+}
+
+// A site that cannot list a volume must not fence the one that serves it.
+func TestRefusedRestoreFencesNobody(t *testing.T) {
+	drain := func(source, to *worldSite) {
+		t, id := to.w.t, to.nodes[0].gateway().catalog.State().Node.String()
+		noError(t, errorOf(source.client().CreateVolume(t.Context(), api.CreateVolume{Name: "v", SizeBytes: 1 << 20})))
+		noError(t, to.client().ChangeNode(t.Context(), id, api.ChangeNode{State: "draining"}))
+	}
+	beginPass := func(source, _ *worldSite) {
+		r := api.BeginImport{CreateVolume: api.CreateVolume{Name: "v", SizeBytes: 1 << 20}, Source: "disk", SourceBytes: 4096, NewSource: true}
+		noError(source.w.t, errorOf(source.client().BeginImport(source.w.t.Context(), "v", r)))
+	}
+	for name, c := range map[string]struct {
+		to      siteOptions
+		prepare func(source, to *worldSite)
+		want    string
+	}{
+		"draining node":             {siteOptions{nodes: 3}, drain, "use another node"},
+		"import pass below level 6": {siteOptions{level: 5}, beginPass, "format level 6"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runWorld(t, 1, func(w *simWorld) {
+				t, ctx := w.t, w.t.Context()
+				c.to.bucket = w.newBucket("first")
+				source, to := w.newSite("a", siteOptions{bucket: c.to.bucket}), w.newSite("b", c.to)
+				c.prepare(source, to)
+				time.Sleep(20 * time.Second)
+				stored := func() []objectstore.Info {
+					list, err := c.to.bucket.raw().List(ctx, "volumes/", "", 1000)
+					noError(t, err)
+					return list
+				}
+				before := stored()
+				_, err := to.nodes[0].client.RestoreVolume(ctx, api.RestoreVolume{Volume: "v", From: c.to.bucket.url, Force: true, AllowLoss: true})
+				if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), c.want) {
+					t.Errorf("got %v, want a conflict with %q", err, c.want)
+				}
+				if after := stored(); len(after) != len(before) {
+					t.Errorf("the volume had %d objects, and has %d after: %v", len(before), len(after), err)
+				}
+			})
+		})
+	}
 }

@@ -65,7 +65,7 @@ var parts = []part{
 
 // firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
-const firstSiteSeed = 3_800_001
+const firstSiteSeed = 3_900_001
 
 // siteSeeds returns the environment for one third of those seeds.
 func siteSeeds(third int) []string {

@@ -138,6 +138,18 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 	return err
 }
 
+var errNotOwnable = fmt.Errorf(`%w: this node cannot own a volume, because it is offline or draining: use another node, see "isergate cluster list"`, meta.ErrRefused)
+
+// CheckOwnable returns the error with which Import would now refuse a restored volume for want of an owner.
+func (a *Agreed) CheckOwnable(id uuid.UUID) error {
+	v := meta.Volume{ID: id, FirstEpoch: 2} // any restored volume has had an epoch
+	err := a.m.Place(a.m.State(), &v)
+	if err == nil && v.Placement[0] != a.m.ID() {
+		return errNotOwnable
+	}
+	return err
+}
+
 // update commits a change. A volume that it adds gets an epoch above the one in epochs.
 func (a *Agreed) update(change func(*State) error, epochs map[uuid.UUID]uint64) (State, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
@@ -318,7 +330,7 @@ func (a *Agreed) writeVolume(s *meta.State, v *Volume, epochs map[uuid.UUID]uint
 	} else if err := a.m.Place(s, &n); err != nil {
 		return err
 	} else if _, here := epochs[v.ID]; here && n.Placement[0] != a.m.ID() {
-		return fmt.Errorf("catalog: this node has volume %s, and cannot own it now", v.Name)
+		return errNotOwnable
 	}
 	n.Name, n.SizeBytes, n.BlockSize, n.Policy, n.DirtyBudget = v.Name, v.SizeBytes, v.BlockSize, v.Policy, v.DirtyBudget
 	n.WriteThrough, n.Bucket, n.Created, n.Deleting = v.WriteThrough, v.Bucket, v.Created, nil

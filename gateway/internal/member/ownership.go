@@ -71,6 +71,9 @@ func (m *Member) Create(_ uuid.UUID, add func(*catalog.State) error) error {
 	return err
 }
 
+// CheckOwnable implements volume.Ownership.
+func (m *Member) CheckOwnable(id uuid.UUID) error { return Explain(m.agreed.CheckOwnable(id)) }
+
 // Import implements volume.Ownership.
 func (m *Member) Import(entry catalog.Volume, epoch uint64, snapshots ...catalog.SnapshotInfo) error {
 	return Explain(m.agreed.Import(catalog.State{Volumes: []catalog.Volume{entry}, SnapshotInfos: snapshots}, map[uuid.UUID]uint64{entry.ID: epoch}))

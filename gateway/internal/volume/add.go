@@ -117,6 +117,9 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 		return report, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	disk, err := s.readDisk(ctx, config.Bucket, &entry, allowLoss)
+	if err == nil {
+		err = admitStoredImport(ctx, new(s.opt.Catalog.State()), config.Bucket, entry.ID)
+	}
 	if err != nil {
 		return report, fmt.Errorf("volume %s was not restored: %w", entry.Name, err)
 	}
@@ -153,6 +156,7 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 		return report, err
 	}
 	if err != nil {
+		err = fmt.Errorf("volume %s was not restored, but its former owner is already fenced: %w", entry.Name, err)
 		return report, errors.Join(err, engine.Forget(context.WithoutCancel(ctx), entry.ID, nil, false))
 	}
 	reached("restore: listed")
@@ -183,7 +187,7 @@ func (s *Set) admit(ctx context.Context, entry catalog.Volume) error {
 	if err := s.Refresh(); err != nil {
 		return err
 	}
-	if err := checkNew(new(s.opt.Catalog.State()), entry); err != nil {
+	if err := cmp.Or(checkNew(new(s.opt.Catalog.State()), entry), s.opt.Ownership.CheckOwnable(entry.ID)); err != nil {
 		return err
 	}
 	return s.await(ctx, func() bool {

@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -302,6 +303,19 @@ func (v *Volume) refuseIfMixed(ctx context.Context, engine *cache.Volume, s cach
 		return nil
 	}
 	return errors.Join(rules.Allow(v.Entry(), rules.Read), engine.DeleteSnapshot(ctx, s.ID.String()))
+}
+
+// admitStoredImport returns the refusal of inheritImport before a restore has fenced anything. The
+// restore reports an unreadable log.
+func admitStoredImport(ctx context.Context, s *catalog.State, b objectstore.Bucket, id uuid.UUID) error {
+	unsupported := rules.Require(s, rules.ImportPasses)
+	if unsupported == nil {
+		return nil
+	}
+	if t, _ := volumelog.ReadSnapshotTable(ctx, b, id, nil); slices.ContainsFunc(t.All(), volumelog.MarksUnfinishedImport) {
+		return unsupported
+	}
+	return nil
 }
 
 // inheritImport keeps a volume unusable if its log ends within a pass.

@@ -97,6 +97,9 @@ func (l *Local) Create(id uuid.UUID, add func(*catalog.State) error) error {
 	return l.commit(intentCreate, id, add)
 }
 
+// CheckOwnable implements Ownership.
+func (*Local) CheckOwnable(uuid.UUID) error { return nil }
+
 // Import implements Ownership.
 func (l *Local) Import(entry catalog.Volume, _ uint64, snapshots ...catalog.SnapshotInfo) error {
 	_, err := l.catalog.Update(func(s *catalog.State) error {

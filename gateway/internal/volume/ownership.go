@@ -26,6 +26,8 @@ type Ownership interface {
 
 	// Create commits a catalogue change that adds a new, empty volume.
 	Create(id uuid.UUID, add func(*catalog.State) error) error
+	// CheckOwnable returns an error if Import would fail now because this node cannot own the volume.
+	CheckOwnable(id uuid.UUID) error
 	// Import lists a volume that this node has loaded from a bucket, in the given epoch, and in the
 	// same commit the records of its snapshots.
 	Import(entry catalog.Volume, epoch uint64, snapshots ...catalog.SnapshotInfo) error
