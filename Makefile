@@ -44,8 +44,9 @@ check:
 test: install-quick build
 	ISERGATE_REQUIRE_ALL=1 .ci/test unit e2e lint api disk
 
+SYSTEM_STEPS := system race guest race-e2e bench web drivers lint-system
 test-system: install
-	ISERGATE_REQUIRE_ALL=1 .ci/test system race guest race-e2e bench web drivers lint-system
+	ISERGATE_REQUIRE_ALL=1 .ci/test $(SYSTEM_STEPS)
 
 docs:
 	go test -count=1 -vet=off ./cmd/isergate ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference

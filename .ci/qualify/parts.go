@@ -77,7 +77,7 @@ func simulateSites(third int) string {
 	return strings.Join(siteSeeds(third), " ") + " go test -count=1 -vet=off -v -timeout 3h -run 'TestSimulation$' ./gateway"
 }
 
-// sizes fit the tiers into four hours. The tiers' own make targets run them at full size.
+// sizes shorten the longest tiers. The tiers' own make targets run them at full size.
 var sizes = map[testtier.Tier][]string{
 	testtier.Soak: {testtier.ShareVariable + "=10", testtier.Long.Variable() + "=1"},
 	testtier.Lab:  {"ISERGATE_CYCLES=5", "ISERGATE_CRASH_ROUNDS=2"},
