@@ -68,6 +68,12 @@ func testConfig(t testing.TB) config.Config {
 	return c
 }
 
+// commitsToJournal reports whether an operation may take simulated time. The sync of a new segment
+// must not: a replica can wait for it with a mutex held, and a goroutine that waits for a mutex stops the clock.
+func commitsToJournal(op vfs.Op, name string) bool {
+	return op == vfs.OpSyncData && strings.Contains(name, "/journal") && !strings.HasSuffix(name, ".tmp")
+}
+
 // machineFor returns the machine for a configuration from testConfig.
 func machineFor(c config.Config) machine {
 	maps, simulated := testMaps.Load(c.DataDir)
@@ -77,7 +83,7 @@ func machineFor(c config.Config) machine {
 	return machine{
 		engine: func(o *cache.Options) {
 			o.FS = vfs.Faulty(vfs.OS(), func(op vfs.Op, name string, _ int64, _ int) error {
-				if op == vfs.OpSyncData && strings.Contains(name, "/journal") {
+				if commitsToJournal(op, name) {
 					time.Sleep(simulatedLatency)
 				}
 				return nil

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -245,7 +244,7 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 }
 
 func (n *simNode) delaySync(op vfs.Op, name string, _ int64, _ int) error {
-	if op == vfs.OpSyncData && strings.Contains(name, "/journal") {
+	if commitsToJournal(op, name) {
 		time.Sleep(time.Duration(n.syncDelay.Load()))
 	}
 	return nil
