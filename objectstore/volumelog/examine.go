@@ -157,6 +157,7 @@ type examination struct {
 	need      Need
 	inventory Inventory
 	known     KnownDamage
+	ancestors ancestorPins
 	baseData  map[Position]bool // the objects of the map that a restore begins with
 	tail      []Position        // the data objects after the last map, at DepthPayloads
 }
@@ -307,9 +308,9 @@ func (x *examination) dropAccepted(objects map[Position]bool) map[Position]bool 
 // checkBasePins ignores a flatten that no checkpoint has yet, because a restore begins before it.
 func (x *examination) checkBasePins(ctx context.Context) error {
 	if x.loaded != nil {
-		return x.requirePins(ctx, x.loaded.Snapshots)
+		return x.requirePins(ctx, &x.ancestors, x.loaded.Snapshots)
 	}
-	return x.requirePins(ctx, &SnapshotTable{Ancestors: x.snapshots.Value().Ancestors, Inherits: true})
+	return x.requirePins(ctx, &x.ancestors, &SnapshotTable{Ancestors: x.snapshots.Value().Ancestors, Inherits: true})
 }
 
 // requireData fails if objects are missing, and returns those. With any other error it returns none.
@@ -325,8 +326,8 @@ func (w *walker) requireData(ctx context.Context, inventory *Inventory, objects 
 }
 
 // requirePins is CheckPins for a clone that its owner may flatten meanwhile.
-func (w *walker) requirePins(ctx context.Context, t *SnapshotTable) error {
-	err := CheckPins(ctx, w.b, w.id, t)
+func (w *walker) requirePins(ctx context.Context, ancestors *ancestorPins, t *SnapshotTable) error {
+	err := ancestors.check(ctx, w.b, w.id, t)
 	if errors.Is(err, ErrUnpinned) {
 		return cmp.Or(w.checkOvertaken(ctx), err)
 	}

@@ -30,7 +30,7 @@ const DepthListing Depth = -1
 func (x *examination) checkContent(ctx context.Context) error {
 	needed, depth := x.referenced, x.need.Depth
 	if depth != DepthTail { // a restore tolerates an ancestor whose log is damaged
-		if ancestor, err := unpinnedAncestor(ctx, x.b, x.id, x.snapshots, true); err != nil || ancestor != uuid.Nil {
+		if ancestor, err := x.ancestors.unpinned(ctx, x.b, x.id, x.snapshots, true); err != nil || ancestor != uuid.Nil {
 			return cmp.Or(err, badCopyf("the log of the clone's ancestor %v is unreadable, and does not show the clone", ancestor))
 		}
 	}

@@ -224,7 +224,7 @@ func (b *Pair) Unpinned(ctx context.Context, clone uuid.UUID) (ancestors []uuid.
 	} else if err != nil && !unreadable(err) {
 		return nil, err
 	}
-	if lacking, err := unpinnedAncestor(ctx, to, clone, t, false); lacking == uuid.Nil {
+	if lacking, err := new(ancestorPins).unpinned(ctx, to, clone, t, false); lacking == uuid.Nil {
 		return nil, err
 	}
 	for _, a := range t.Ancestors {
@@ -236,7 +236,11 @@ func (b *Pair) Unpinned(ctx context.Context, clone uuid.UUID) (ancestors []uuid.
 // CheckPins returns ErrBadCopy if a restore would refuse a clone with table t, because an ancestor in
 // b lacks its pin. It makes no request for a volume that inherits nothing.
 func CheckPins(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
-	ancestor, err := unpinnedAncestor(ctx, steady(b), clone, t, false)
+	return new(ancestorPins).check(ctx, b, clone, t)
+}
+
+func (k *ancestorPins) check(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable) error {
+	ancestor, err := k.unpinned(ctx, steady(b), clone, t, false)
 	if ancestor == uuid.Nil {
 		return err
 	}

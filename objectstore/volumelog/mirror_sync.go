@@ -233,7 +233,7 @@ func (b *Pair) awaitAncestors(ctx context.Context, clone uuid.UUID, t *SnapshotT
 		return nil
 	}
 	for copied := uuid.Nil; ; {
-		behind, err := unpinnedAncestor(ctx, steady(b.To), clone, t, true)
+		behind, err := new(ancestorPins).unpinned(ctx, steady(b.To), clone, t, true)
 		if err != nil {
 			return err
 		}

@@ -214,15 +214,33 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 	})
 }
 
-// unpinnedAncestor returns an ancestor that lacks the pin which a clone needs, or uuid.Nil. That
+// ancestorPins holds the pins of the ancestors that one check of a clone has read. Each has cost a
+// walk of that ancestor's log.
+type ancestorPins struct{ of map[uuid.UUID][]Pin }
+
+func (k *ancestorPins) read(ctx context.Context, b objectstore.Bucket, id uuid.UUID) ([]Pin, error) {
+	if pins, ok := k.of[id]; ok {
+		return pins, nil
+	}
+	pins, err := readPins(ctx, b, id)
+	if err == nil {
+		if k.of == nil {
+			k.of = map[uuid.UUID][]Pin{}
+		}
+		k.of[id] = pins
+	}
+	return pins, err
+}
+
+// unpinned returns an ancestor that lacks the pin which a clone needs, or uuid.Nil. That
 // ancestor is free to delete the clone's data. One whose log is damaged counts only if strict is
 // set, because its restore or purge recovers the pins.
-func unpinnedAncestor(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable, strict bool) (uuid.UUID, error) {
+func (k *ancestorPins) unpinned(ctx context.Context, b objectstore.Bucket, clone uuid.UUID, t *SnapshotTable, strict bool) (uuid.UUID, error) {
 	if _, needed := t.Origin(); !needed {
 		return uuid.Nil, nil
 	}
 	for _, a := range slices.Backward(t.Ancestors) {
-		pins, err := readPins(ctx, b, a.Volume)
+		pins, err := k.read(ctx, b, a.Volume)
 		if err != nil && !errors.Is(err, ErrNoVolume) && !unreadable(err) {
 			return uuid.Nil, err
 		}

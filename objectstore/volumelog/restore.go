@@ -149,7 +149,7 @@ func (r *restorer) prepare(ctx context.Context) error {
 	} else if err != nil || r.options.AllowLoss {
 		return err
 	}
-	err = r.requirePins(ctx, r.snapshots)
+	err = r.requirePins(ctx, new(ancestorPins), r.snapshots)
 	if unpinned := errors.Is(err, ErrUnpinned) || err == errOvertaken; unpinned && !r.options.From.IsZero() {
 		r.options.From, r.options.FromLSN, r.options.FromSnapshots = Position{}, 0, nil // they may precede a flatten
 		return r.prepare(ctx)
