@@ -114,20 +114,26 @@ func Find(ctx context.Context, b objectstore.Bucket, nameOrUUID string) (VolumeI
 }
 
 func listVolumes(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error) {
-	return listVolumesUnder(ctx, b, format.VolumesPrefix)
+	return listVolumesIn(ctx, b, keyRange{prefix: format.VolumesPrefix})
 }
 
-func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) ([]uuid.UUID, error) {
+// keyRange is the keys with a prefix that lie between two bounds. An empty bound is open.
+type keyRange struct{ prefix, after, before string }
+
+// behindVolume sorts after all keys of a volume, because '0' follows '/'.
+func behindVolume(id uuid.UUID) string { return format.VolumesPrefix + id.String() + "0" }
+
+func listVolumesIn(ctx context.Context, b objectstore.Bucket, r keyRange) ([]uuid.UUID, error) {
 	const idLen = 36
 	var ids []uuid.UUID
 	b = steady(b)
-	after := ""
+	after := r.after
 	for {
-		infos, err := b.List(ctx, prefix, after, 1)
+		infos, err := b.List(ctx, r.prefix, after, 1)
 		if err != nil {
 			return nil, about("list", format.VolumesPrefix, err)
 		}
-		if len(infos) == 0 {
+		if len(infos) == 0 || r.before != "" && infos[0].Key >= r.before {
 			return ids, nil
 		}
 		after = infos[0].Key
@@ -139,8 +145,7 @@ func listVolumesUnder(ctx context.Context, b objectstore.Bucket, prefix string) 
 		if err != nil || id.String() != rest[:idLen] {
 			continue
 		}
-		ids = append(ids, id)
-		after = format.VolumesPrefix + rest[:idLen] + "0" // behind all keys of this volume: '0' follows '/'
+		ids, after = append(ids, id), behindVolume(id)
 	}
 }
 

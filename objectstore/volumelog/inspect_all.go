@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"slices"
@@ -13,34 +14,57 @@ import (
 	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
-// scanParallel is how many volumes Scan inspects at a time.
-const scanParallel = 16
+const (
+	listParallel = 32 // key ranges that a scan lists at a time
+	scanParallel = 16 // volumes that it inspects at a time
+)
 
 // Scan is List without verification, for several volumes at a time. Once it knows how many there
 // are, it calls progress, if set, before the first and after each. The calls do not overlap.
 func Scan(ctx context.Context, b objectstore.Bucket, progress func(done, total int)) ([]VolumeInfo, error) {
-	return scanVolumes(ctx, b, func(uuid.UUID) bool { return false }, progress)
+	return scanVolumes(ctx, b, rangesBetween(nil), skipNone, progress)
 }
 
 // ScanExcept is Scan without the volumes that skip accepts. Each of those costs one request.
 func ScanExcept(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID) bool) ([]VolumeInfo, error) {
-	return scanVolumes(ctx, b, skip, nil)
+	return scanVolumes(ctx, b, rangesBetween(nil), skip, nil)
 }
 
-func scanVolumes(ctx context.Context, b objectstore.Bucket, skip func(uuid.UUID) bool, progress func(done, total int)) ([]VolumeInfo, error) {
-	const digits = "0123456789abcdef"
-	var parts [len(digits)][]uuid.UUID
+// ScanUnknown is ScanExcept for a list of volumes. Their requests need not wait for each other.
+func ScanUnknown(ctx context.Context, b objectstore.Bucket, known []uuid.UUID) ([]VolumeInfo, error) {
+	return scanVolumes(ctx, b, rangesBetween(known), skipNone, nil)
+}
+
+func skipNone(uuid.UUID) bool { return false }
+
+// rangesBetween divides the keys of all but the known volumes by their first digit, and at each known volume.
+func rangesBetween(known []uuid.UUID) (all []keyRange) {
+	known = slices.Compact(slices.SortedFunc(slices.Values(known), func(x, y uuid.UUID) int { return bytes.Compare(x[:], y[:]) }))
+	for i, digit := range "0123456789abcdef" {
+		r := keyRange{prefix: format.VolumesPrefix + string(digit)}
+		for ; len(known) > 0 && int(known[0][0]>>4) == i; known = known[1:] {
+			all = append(all, keyRange{r.prefix, r.after, format.VolumesPrefix + known[0].String()})
+			r.after = behindVolume(known[0])
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+func scanVolumes(ctx context.Context, b objectstore.Bucket, ranges []keyRange, skip func(uuid.UUID) bool, progress func(done, total int)) ([]VolumeInfo, error) {
+	parts := make([][]uuid.UUID, len(ranges))
 	group, listing := errgroup.WithContext(ctx)
-	for i := range parts { // each volume costs a request, which names the next
+	group.SetLimit(listParallel)
+	for i, r := range ranges { // each volume costs a request, which names the next
 		group.Go(func() (err error) {
-			parts[i], err = listVolumesUnder(listing, b, format.VolumesPrefix+digits[i:i+1])
+			parts[i], err = listVolumesIn(listing, b, r)
 			return err
 		})
 	}
 	if err := group.Wait(); err != nil {
 		return nil, err
 	}
-	ids := slices.DeleteFunc(slices.Concat(parts[:]...), skip)
+	ids := slices.DeleteFunc(slices.Concat(parts...), skip)
 	var mu sync.Mutex
 	done := 0
 	advance := func(by int) {

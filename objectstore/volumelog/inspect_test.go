@@ -377,3 +377,33 @@ func TestInspectWritten(t *testing.T) {
 	attach(t, b, id, want(6, 1, 3), "d")
 	written(5, 6, 3)
 }
+
+func TestScanUnknown(t *testing.T) {
+	b, r := newMemBucket(), newRand(t, 6)
+	b.set("volumes/a-note", []byte("x"))
+	stored := []uuid.UUID{{15: 1}, uuid.Max}
+	for range 60 {
+		stored = append(stored, randomUUID(r))
+	}
+	slices.SortFunc(stored, func(a, b uuid.UUID) int { return slices.Compare(a[:], b[:]) })
+	for _, id := range stored {
+		attach(t, b, id, want(1, 1, 0), "a")
+	}
+	for tenths := range 11 {
+		var known, unknown, got []uuid.UUID
+		for _, id := range stored {
+			if r.IntN(10) < tenths {
+				known = append(known, id, randomUUID(r), id) // also absent and repeated ones
+			} else {
+				unknown = append(unknown, id)
+			}
+		}
+		found, err := ScanUnknown(ctx, b, known)
+		for _, v := range found {
+			got = append(got, v.ID)
+		}
+		if err != nil || !slices.Equal(got, unknown) {
+			t.Fatalf("with %d tenths known, found %v (%v), want %v", tenths, got, err, unknown)
+		}
+	}
+}

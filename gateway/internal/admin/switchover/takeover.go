@@ -178,11 +178,14 @@ func (t *takeover) await(ctx context.Context, found []verdict, out *api.Promoted
 func UnknownVolumes(ctx context.Context, b objectstore.Bucket, site *standby.Site, state *catalog.State) (warnings []string) {
 	ctx, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
-	published := map[uuid.UUID]bool{}
+	var known []uuid.UUID
 	for _, v := range site.Volumes {
-		published[v.ID] = true
+		known = append(known, v.ID)
 	}
-	found, err := volumelog.ScanExcept(ctx, b, func(id uuid.UUID) bool { return published[id] || state.VolumeByID(id) != nil })
+	for _, v := range state.Volumes {
+		known = append(known, v.ID)
+	}
+	found, err := volumelog.ScanUnknown(ctx, b, known)
 	if err != nil {
 		return []string{fmt.Sprintf(`cannot search the bucket for volumes that the published configuration lacks: %v; see "isergate bucket inspect"`, err)}
 	}
