@@ -92,26 +92,30 @@ func TestReplacementCanBeInterrupted(t *testing.T) {
 	}
 }
 
-// Each attempt is admitted, and loses its disk before it has removed the earlier ones.
+// Each attempt is admitted, and loses its disk before it has removed the earlier ones. The attempts
+// have not published a name by then, but they all have the old node's address.
 func TestReplacementCanBeInterruptedRepeatedly(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
-		t := w.t
-		site, d, nodes := replicatedDisk(w)
-		n, live := nodes[0], nodes[1]
-		for members := len(nodes) + 1; members <= len(nodes)+3; members++ {
-			n.wipe()
-			noError(t, retrySimulated(func() error { return n.initToReplace(live, n.name) }))
-			noError(t, n.start())
-			for end := time.Now().Add(time.Minute); len(live.gateway().member.Raft.State().Nodes) < members; time.Sleep(time.Millisecond) {
-				if time.Now().After(end) {
-					t.Fatalf("member %d was not admitted\n%s", members, w.logs())
+	for _, byAddress := range []bool{true, false} {
+		runWorld(t, 1, func(w *simWorld) {
+			t := w.t
+			site, d, nodes := replicatedDisk(w)
+			n, live := nodes[0], nodes[1]
+			old := either(byAddress, n.cfg.Cluster.Listen, n.name)
+			for members := len(nodes) + 1; members <= len(nodes)+3; members++ {
+				n.wipe()
+				noError(t, retrySimulated(func() error { return n.initToReplace(live, old) }))
+				noError(t, n.start())
+				for end := time.Now().Add(time.Minute); len(live.gateway().member.Raft.State().Nodes) < members; time.Sleep(time.Millisecond) {
+					if time.Now().After(end) {
+						t.Fatalf("member %d was not admitted\n%s", members, w.logs())
+					}
 				}
 			}
-		}
-		noError(t, retrySimulated(n.whole))
-		noError(t, retrySimulated(site.redundant))
-		n.mustServe(d, 'a')
-	})
+			noError(t, retrySimulated(n.whole))
+			noError(t, retrySimulated(site.redundant))
+			n.mustServe(d, 'a')
+		})
+	}
 }
 
 // A server gets a new disk, and keeps its configuration.
