@@ -3,6 +3,7 @@
 //
 //	go run ./.ci/mutants                 every change; a table at the end, and exit code 1 if one was not noticed
 //	go run ./.ci/mutants -run REGEXP     those whose name matches
+//	go run ./.ci/mutants -skip REGEXP    those whose name does not match
 //	go run ./.ci/mutants -shard 1/2      the first half of the list
 //	go run ./.ci/mutants -check          only that each change still applies; takes a second
 package main
@@ -22,6 +23,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -61,12 +63,23 @@ func (t test) String() string {
 	return strings.Join(words, " ")
 }
 
+// control returns the run that must pass without the change, given the test that failed with it.
+// Of a simulation, that is the seed that failed.
+func (t test) control(failed string) test {
+	if _, seed, ok := strings.Cut(failed, "TestSimulation/seed="); ok {
+		t.env = slices.DeleteFunc(slices.Clone(t.env), func(v string) bool { return strings.HasPrefix(v, "ISERGATE_SEEDS=") })
+		t.env = append(t.env, "ISERGATE_SEEDS="+seed+"-"+seed)
+	}
+	return t
+}
+
 // outcome is what became of a run.
 type outcome struct {
 	failed  bool
 	broken  string        // the run says nothing about the program: why
 	after   time.Duration // from the start of the tests to the first that failed, or to a panic
 	message string        // what it said first
+	test    string        // its name
 }
 
 // event is a line of go test -json.
@@ -85,7 +98,7 @@ var (
 
 // runTest runs t, with the Go files of overlay in the place of those of the tree; overlay may be empty. It ends with ctx.
 func runTest(ctx context.Context, t test, overlay string) (o outcome, err error) {
-	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=10m", "-exec=env -u GOGC", "-run", t.run, t.pkg}
+	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=30m", "-exec=env -u GOGC", "-run", t.run, t.pkg}
 	if len(t.args) > 0 {
 		args = append(append(args, "-args"), t.args...)
 	}
@@ -130,11 +143,11 @@ func runTest(ctx context.Context, t test, overlay string) (o outcome, err error)
 				}
 			} else if panicked == "" && (strings.HasPrefix(e.Output, "panic: ") || strings.HasPrefix(e.Output, "fatal error: ")) {
 				panicked = strings.TrimSpace(e.Output)
-				judged, o.after, o.message = true, e.Time.Sub(began), cmp.Or(first[running], panicked)
+				judged, o.test, o.after, o.message = true, running, e.Time.Sub(began), cmp.Or(first[running], panicked)
 			}
 		case "fail":
 			if e.Test != "" && !judged {
-				judged, o.after, o.message = true, e.Time.Sub(began), first[e.Test]
+				judged, o.test, o.after, o.message = true, e.Test, e.Time.Sub(began), first[e.Test]
 			}
 		}
 	}
@@ -212,6 +225,7 @@ func tableCell(s string) string {
 func run(ctx context.Context) error {
 	check := flag.Bool("check", false, "only look whether each change still applies")
 	only := flag.String("run", "", "regular expression: only the changes whose name matches")
+	skip := flag.String("skip", "^$", "regular expression: leave out the changes whose name matches")
 	shard := flag.String("shard", "1/1", "I/N: only part I of the list, divided into N parts")
 	flag.Parse()
 	var part, parts int
@@ -219,6 +233,10 @@ func run(ctx context.Context) error {
 		return fmt.Errorf("invalid -shard %q: use a value such as 1/2", *shard)
 	}
 	wanted, err := regexp.Compile(*only)
+	if err != nil {
+		return err
+	}
+	skipped, err := regexp.Compile(*skip)
 	if err != nil {
 		return err
 	}
@@ -233,7 +251,7 @@ func run(ctx context.Context) error {
 	var list []mutant
 	stale := 0
 	for _, m := range mutants[len(mutants)*(part-1)/parts : len(mutants)*part/parts] {
-		if !wanted.MatchString(m.name) {
+		if !wanted.MatchString(m.name) || skipped.MatchString(m.name) {
 			continue
 		}
 		list = append(list, m)
@@ -263,26 +281,24 @@ func run(ctx context.Context) error {
 	var table strings.Builder
 	table.WriteString("| what is broken | where | noticed by | after | which said |\n|---|---|---|---|---|\n")
 	for _, m := range list {
-		command := m.test.String()
-		o, ran := unchanged[command]
-		if !ran {
-			if o, err = runTest(ctx, m.test, ""); err != nil {
-				return err
-			}
-			unchanged[command] = o
+		path, err := m.overlay(root, dir)
+		if err != nil {
+			return err
 		}
-		if o.failed || o.broken != "" {
-			o.broken = "fails without any change: " + cmp.Or(o.broken, o.message)
-		} else {
-			path, err := m.overlay(root, dir)
-			if err != nil {
-				return err
-			}
-			if o, err = runTest(ctx, m.test, path); err != nil {
+		o, err := runTest(ctx, m.test, path)
+		if err != nil {
+			return err
+		}
+		control := m.test.control(o.test)
+		if _, ran := unchanged[control.String()]; o.failed && !ran {
+			if unchanged[control.String()], err = runTest(ctx, control, ""); err != nil {
 				return err
 			}
 		}
-		by, after := "`"+command+"`", fmt.Sprintf("%.1f s", o.after.Seconds())
+		if c := unchanged[control.String()]; c.failed || c.broken != "" {
+			o.broken = "fails without any change: " + cmp.Or(c.broken, c.message)
+		}
+		by, after := "`"+m.test.String()+"`", fmt.Sprintf("%.1f s", o.after.Seconds())
 		if o.failed && o.broken == "" {
 			noticed++
 		} else {

@@ -58,10 +58,14 @@ var parts = []part{
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
 	{name: "models-bucket", lane: background, tier: testtier.Models, match: ` TestModelOf`},
 	{name: "models", lane: background, tier: testtier.Models},
-	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2"},
-	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2"},
+	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2 -skip " + siteMutants},
+	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2 -skip " + siteMutants},
+	{name: "mutants-sites", lane: background, shell: "go run ./.ci/mutants -run " + siteMutants},
 	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
 }
+
+// siteMutants selects the planted bugs that the whole-system simulation must find.
+const siteMutants = "'^(sites|theft):'"
 
 // firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
