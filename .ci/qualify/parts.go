@@ -54,6 +54,7 @@ var parts = []part{
 	{name: "soak-sites-2", lane: background, shell: simulateSites(1)},
 	{name: "soak-sites-3", lane: background, shell: simulateSites(2)},
 	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
+	{name: "soak-year", lane: background, tier: testtier.Soak, match: ` TestYear$`},
 	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
 	{name: "models-bucket", lane: background, tier: testtier.Models, match: ` TestModelOf`},

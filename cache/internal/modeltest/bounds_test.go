@@ -111,13 +111,15 @@ func (y *year) checkBounds() {
 		// Objects have no bound, but must level off.
 		f.terms += a.takeovers
 		f.costs[objectCount] = append(f.costs[objectCount], entry{float64(objects - leftByTakeover*f.terms), float64(data)})
+		f.costs[distinctData] = append(f.costs[distinctData], entry{float64(data), float64(data)})
 	}
 	y.enter(y.memory, "node", "Memory of a node", y.engineHeap()/int64(len(y.nodes)),
 		map[string]int64{"M": y.options.MapMemoryBytes, "V": int64(len(y.volumes)), "O": allObjects})
 }
 
 const (
-	objectCount = "Objects"
+	objectCount  = "Objects"
+	distinctData = "Distinct data" // from the model, and not a cost
 	// Each ownership term leaves a fence, an open object, settings and a wrapped key for good.
 	leftByTakeover = 4
 )
@@ -136,28 +138,31 @@ func (y *year) unmerged(f *family) (bytes int64) {
 }
 
 // checkLevels compares the last quarter with the second. A cost that grew steadily from zero would be
-// more than twice as high.
+// more than twice as high. Stored bytes are compared per byte of distinct data: a clone that lasts pins
+// what its parent overwrites, so that data grows for most of the year.
 func (y *year) checkLevels() {
 	const tolerance = 1.15
 	var table strings.Builder
+	quarter := func(days []entry, i int) entry { return mean(days[i*y.days/4 : (i+1)*y.days/4]) }
 	check := func(who string, l ledger) {
 		for _, name := range slices.Sorted(maps.Keys(l)) {
 			fmt.Fprintf(&table, "\n%-8s %-23s", who, name)
-			var quarters [4]entry
-			for i := range quarters {
-				quarters[i] = mean(l[name][i*y.days/4 : (i+1)*y.days/4])
-				fmt.Fprintf(&table, " %9.0f", quarters[i].cost)
+			for i := range 4 {
+				fmt.Fprintf(&table, " %9.0f", quarter(l[name], i).cost)
 			}
 			var worst float64
 			for day := range y.days {
 				e := l.upTo(name, day+1)
 				worst = max(worst, e.cost/e.bound)
 			}
-			if name != objectCount {
+			if name != objectCount && name != distinctData {
 				fmt.Fprintf(&table, "   at most %2.0f %% of the bound", 100*worst)
 			}
-			growth := quarters[3].cost / quarters[1].cost
-			if growth > tolerance && y.levelsOff {
+			growth := quarter(l[name], 3).cost / quarter(l[name], 1).cost
+			if strings.HasPrefix(name, "Stored bytes") {
+				growth /= quarter(l[distinctData], 3).cost / quarter(l[distinctData], 1).cost
+			}
+			if growth > tolerance && y.levelsOff && name != distinctData {
 				y.errorf("%s: %s grew by a factor of %.2f from the second quarter to the last", who, name, growth)
 			}
 		}
