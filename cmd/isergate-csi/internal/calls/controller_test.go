@@ -274,7 +274,7 @@ func killController(t *testing.T, moment string) {
 			kills++
 		}
 		r.retry(call)
-		check(t, call())
+		r.retry(call) // a call that has succeeded may be repeated too, while the purge that it began runs
 	}
 	create := func(request *csi.CreateVolumeRequest) (id string) {
 		t.Helper()
