@@ -259,7 +259,7 @@ func killController(t *testing.T, moment string) {
 	r = newRig(t, "--api", proxy.URL, "--ca-file", proxyCA)
 
 	kills := 0
-	interrupted := func(call func() error) {
+	killUntilDone := func(call func() error) {
 		t.Helper()
 		for n := int64(1); ; n++ {
 			left.Store(n)
@@ -274,7 +274,11 @@ func killController(t *testing.T, moment string) {
 			kills++
 		}
 		r.retry(call)
-		r.retry(call) // a call that has succeeded may be repeated too, while the purge that it began runs
+	}
+	interrupted := func(call func() error) {
+		t.Helper()
+		killUntilDone(call)
+		check(t, call()) // a call that has succeeded may be repeated too
 	}
 	create := func(request *csi.CreateVolumeRequest) (id string) {
 		t.Helper()
@@ -312,9 +316,9 @@ func killController(t *testing.T, moment string) {
 
 	// The snapshot outlives its volume, and the volume made from it outlives the snapshot.
 	restored := create(fromSnapshot(request("restored", 2*mib, block(single)), snapshot))
-	interrupted(func() error {
-		return errorOf(r.controller.DeleteSnapshot(t.Context(), &csi.DeleteSnapshotRequest{SnapshotId: snapshot}))
-	})
+	deleteSnapshot := func() error { return r.deleteSnapshot(snapshot) }
+	killUntilDone(deleteSnapshot)
+	r.retry(deleteSnapshot) // a repeat gets Aborted while the purge of the deleted volume runs
 	if again := r.create(fromSnapshot(request("restored", 2*mib, block(single)), snapshot)); again != restored {
 		t.Errorf("a late retry returns volume %s instead of %s", again, restored)
 	}
