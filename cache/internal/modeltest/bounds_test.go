@@ -110,8 +110,8 @@ func (y *year) checkBounds() {
 		y.enter(f.costs, f.config.Name, "Bytes downloaded a day", used.downloaded, values)
 		// Objects have no bound, but must level off.
 		f.terms += a.takeovers
-		f.costs[objectCount] = append(f.costs[objectCount], entry{float64(objects - leftByTakeover*f.terms), float64(data)})
-		f.costs[distinctData] = append(f.costs[distinctData], entry{float64(data), float64(data)})
+		f.costs[objectCount] = append(f.costs[objectCount], entry{cost: float64(objects - leftByTakeover*f.terms)})
+		f.costs[distinctData] = append(f.costs[distinctData], entry{cost: float64(data)})
 	}
 	y.enter(y.memory, "node", "Memory of a node", y.engineHeap()/int64(len(y.nodes)),
 		map[string]int64{"M": y.options.MapMemoryBytes, "V": int64(len(y.volumes)), "O": allObjects})
@@ -138,28 +138,28 @@ func (y *year) unmerged(f *family) (bytes int64) {
 }
 
 // checkLevels compares the last quarter with the second. A cost that grew steadily from zero would be
-// more than twice as high. Stored bytes are compared per byte of distinct data: a clone that lasts pins
-// what its parent overwrites, so that data grows for most of the year.
+// more than twice as high. With clones, stored bytes are compared per byte of distinct data: a clone that
+// lasts pins what its parent overwrites, so that data grows for most of the year.
 func (y *year) checkLevels() {
 	const tolerance = 1.15
 	var table strings.Builder
 	quarter := func(days []entry, i int) entry { return mean(days[i*y.days/4 : (i+1)*y.days/4]) }
-	check := func(who string, l ledger) {
+	check := func(who string, l ledger, cloned bool) {
 		for _, name := range slices.Sorted(maps.Keys(l)) {
 			fmt.Fprintf(&table, "\n%-8s %-23s", who, name)
 			for i := range 4 {
 				fmt.Fprintf(&table, " %9.0f", quarter(l[name], i).cost)
 			}
-			var worst float64
-			for day := range y.days {
-				e := l.upTo(name, day+1)
-				worst = max(worst, e.cost/e.bound)
-			}
 			if name != objectCount && name != distinctData {
+				var worst float64
+				for day := range y.days {
+					e := l.upTo(name, day+1)
+					worst = max(worst, e.cost/e.bound)
+				}
 				fmt.Fprintf(&table, "   at most %2.0f %% of the bound", 100*worst)
 			}
 			growth := quarter(l[name], 3).cost / quarter(l[name], 1).cost
-			if strings.HasPrefix(name, "Stored bytes") {
+			if cloned && strings.HasPrefix(name, "Stored bytes") {
 				growth /= quarter(l[distinctData], 3).cost / quarter(l[distinctData], 1).cost
 			}
 			if growth > tolerance && y.levelsOff && name != distinctData {
@@ -168,9 +168,9 @@ func (y *year) checkLevels() {
 		}
 	}
 	for _, f := range y.families {
-		check(f.config.Name, f.costs)
+		check(f.config.Name, f.costs, f.cloned)
 	}
-	check("node", y.memory)
+	check("node", y.memory, false)
 	y.t.Logf("campaign: %d days, %v; means by quarter:%s", y.days, y.counts, &table)
 }
 
