@@ -79,9 +79,10 @@ func repeatDeletions(ctx context.Context, c *Collector, w Window, source map[str
 	for i := range s.Objects {
 		o := &s.Objects[i]
 		marker := strings.HasPrefix(o.Key, unreadablePrefix(id)) && !strings.HasPrefix(o.Key, damagePrefix(id))
+		settings := strings.HasPrefix(o.Key, settingsPrefix(id)) // the copy's roots may need older ones than the source's
 		switch {
 		case !due(o), o.Dead, o.Role == RoleOther && strings.HasPrefix(o.Key, logPrefix(id)): // the last is a fence
-		case marker, records.superseded(o.Key), strings.HasPrefix(o.Key, digestPrefix(id)):
+		case marker, records.superseded(o.Key) && !settings, strings.HasPrefix(o.Key, digestPrefix(id)):
 			obsolete = append(obsolete, o.Key)
 		default:
 			needed = append(needed, o.Key)

@@ -35,6 +35,12 @@ func (s keyRecords) highest() uint64 { return slices.Max(append(slices.Clip(s.re
 // settled reports whether no late put can replace the newest record.
 func (k *Keys) settled(s keyRecords) bool { return s.usable && s.newest.Revision+1 >= k.written.next }
 
+// wrappedIn reports whether r unwraps to the loaded key.
+func (k *Keys) wrappedIn(r *keyRecord) bool {
+	set, err := r.unwrap(k.ring)
+	return err == nil && r.Volume == k.id && slices.Equal(set[k.id].Secret, k.loaded()[k.id].Secret)
+}
+
 // update calls change with the current records, and again if its revision was taken meanwhile.
 func (k *Keys) update(ctx context.Context, b objectstore.Bucket, change func(keyRecords) error) error {
 	select {
@@ -48,11 +54,7 @@ func (k *Keys) update(ctx context.Context, b objectstore.Bucket, change func(key
 		if err != nil && !errors.Is(err, ErrKeyMissing) {
 			return err
 		}
-		s := keyRecords{newest: r, revisions: revisions}
-		if r != nil {
-			set, err := r.unwrap(k.ring)
-			s.usable = err == nil && slices.Equal(set[k.id].Secret, k.loaded()[k.id].Secret)
-		}
+		s := keyRecords{newest: r, revisions: revisions, usable: r != nil && k.wrappedIn(r)}
 		if err := change(s); !errors.Is(err, errTaken) {
 			return err
 		}

@@ -31,6 +31,17 @@ func (r *roots) dead(o *StoredObject) bool {
 		!r.checkpoints.has(o) && !r.snapshots.has(o)
 }
 
+// firstEpoch returns the oldest epoch whose log a restore or a past state may replay.
+func (r *roots) firstEpoch() uint64 {
+	first := r.retained[0].Epoch
+	for _, anchor := range []Position{r.checkpoints.history, r.snapshots.history} {
+		if !anchor.IsZero() {
+			first = min(first, anchor.Epoch)
+		}
+	}
+	return first
+}
+
 func (c *Collector) readRoots(ctx context.Context, current []Snapshot, w Window) (r *roots, err error) {
 	r = &roots{checkpoints: new(Reach)}
 	if r.snapshots, err = c.Cache.reach(ctx, c.b, c.w.id, current, nil, c.w.keys, w); err != nil {

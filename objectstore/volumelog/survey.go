@@ -26,7 +26,7 @@ type Role int
 
 // The roles, in the order in which dead objects are deleted.
 const (
-	RoleOther    Role = iota // never collected: open objects, fences, settings, keys and markers
+	RoleOther    Role = iota // open objects, fences and markers, which stay; settings and keys, of which the newest stay
 	RoleManifest             // of a checkpoint or a snapshot
 	RolePart                 // likewise
 	RoleData                 // in the log; a fence may count as data until it would be dead
@@ -141,6 +141,9 @@ func (c *Collector) SurveyWindow(ctx context.Context, snapshots []Snapshot, w Wi
 	}
 	if err == nil {
 		err = c.findSuperseded(ctx, s)
+	}
+	if err == nil {
+		err = c.findOldRecords(ctx, s, r)
 	}
 	if err == nil {
 		c.spareUnwanted(s)

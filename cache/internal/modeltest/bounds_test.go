@@ -120,8 +120,8 @@ func (y *year) checkBounds() {
 const (
 	objectCount  = "Objects"
 	distinctData = "Distinct data" // from the model, and not a cost
-	// Each ownership term leaves a fence, an open object, settings and a wrapped key for good.
-	leftByTakeover = 4
+	// Each ownership term leaves a fence and an open object for good.
+	leftByTakeover = 2
 )
 
 // unmerged returns the bytes in the last 64 small uploads before each snapshot.
