@@ -27,9 +27,16 @@ func init() {
 		{
 			name: "O2: old wrapped keys are deleted although the newest holds another key",
 			file: dir + "survey_records.go",
-			from: " || !c.w.keys.wrappedIn(&record)",
+			from: " || c.w.keys.Loaded() && !c.w.keys.wrappedIn(&record)",
 			to:   "",
 			test: test{pkg: "./objectstore/volumelog", run: "TestOldRecordsStayUnlessTheNewestReadsBack"},
+		},
+		{
+			name: "O2: a mirror deletes old records although its newest is corrupt",
+			file: dir + "mirror_delete.go",
+			from: "} else if ok {",
+			to:   "} else if ok || true {",
+			test: test{pkg: "./objectstore/volumelog", run: "TestMirrorKeepsOldRecordsUnlessItsNewestReadsBack"},
 		},
 		{
 			name: "O2: the settings of the history's epochs are deleted",

@@ -26,11 +26,14 @@ func (r newestRecords) add(id uuid.UUID, key string) {
 	}
 }
 
-func (r newestRecords) superseded(key string) bool {
+// of returns the last key of the same kind as key, or "".
+func (r newestRecords) of(key string) string {
 	for prefix, newest := range r {
 		if strings.HasPrefix(key, prefix) {
-			return key < newest
+			return newest
 		}
 	}
-	return false
+	return ""
 }
+
+func (r newestRecords) superseded(key string) bool { return key < r.of(key) }

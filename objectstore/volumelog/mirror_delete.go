@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -76,16 +77,29 @@ func repeatDeletions(ctx context.Context, c *Collector, w Window, source map[str
 		return releasedPin || c.wanted(o)
 	}
 	var obsolete []string
+	replaced := map[string][]string{} // by the record that replaces them
 	for i := range s.Objects {
 		o := &s.Objects[i]
 		marker := strings.HasPrefix(o.Key, unreadablePrefix(id)) && !strings.HasPrefix(o.Key, damagePrefix(id))
 		settings := strings.HasPrefix(o.Key, settingsPrefix(id)) // the copy's roots may need older ones than the source's
 		switch {
 		case !due(o), o.Dead, o.Role == RoleOther && strings.HasPrefix(o.Key, logPrefix(id)): // the last is a fence
-		case marker, records.superseded(o.Key) && !settings, strings.HasPrefix(o.Key, digestPrefix(id)):
+		case marker, strings.HasPrefix(o.Key, digestPrefix(id)):
 			obsolete = append(obsolete, o.Key)
+		case records.superseded(o.Key) && !settings:
+			newest := records.of(o.Key)
+			replaced[newest] = append(replaced[newest], o.Key)
 		default:
 			needed = append(needed, o.Key)
+		}
+	}
+	for _, newest := range slices.Sorted(maps.Keys(replaced)) {
+		if ok, err := c.readsBack(ctx, newest); err != nil {
+			return nil, err
+		} else if ok {
+			obsolete = append(obsolete, replaced[newest]...)
+		} else {
+			needed = append(needed, replaced[newest]...)
 		}
 	}
 	gone := map[string]bool{}

@@ -35,7 +35,8 @@ func (s keyRecords) highest() uint64 { return slices.Max(append(slices.Clip(s.re
 // settled reports whether no late put can replace the newest record.
 func (k *Keys) settled(s keyRecords) bool { return s.usable && s.newest.Revision+1 >= k.written.next }
 
-// wrappedIn reports whether r unwraps to the loaded key.
+// wrappedIn reports whether r unwraps to the loaded keys. It compares only the volume's own, because the
+// set is fixed when that key is generated.
 func (k *Keys) wrappedIn(r *keyRecord) bool {
 	set, err := r.unwrap(k.ring)
 	return err == nil && r.Volume == k.id && slices.Equal(set[k.id].Secret, k.loaded()[k.id].Secret)

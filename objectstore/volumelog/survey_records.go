@@ -24,33 +24,22 @@ func (c *Collector) findOldRecords(ctx context.Context, s *Survey, r *roots) err
 		return nil
 	}
 	id, first := c.w.id, r.firstEpoch()
-	err := c.markOldRecords(s, first, func(key string) (uint64, bool) {
+	err := c.markOldRecords(ctx, s, first, func(key string) (uint64, bool) {
 		p, ok := parsePosition(strings.TrimPrefix(key, settingsPrefix(id)))
 		return p.Epoch, ok
-	}, func(newest string) error {
-		return readRecord(ctx, c.b, newest, magicSettings, new(SettingsRecord))
 	})
 	if err != nil || !c.w.keys.Loaded() {
 		return err
 	}
-	return c.markOldRecords(s, first, func(key string) (uint64, bool) {
+	return c.markOldRecords(ctx, s, first, func(key string) (uint64, bool) {
 		revision, ok := format.ParseHex(strings.TrimPrefix(key, keyRecordPrefix(id)))
 		return revision >> keyEpochShift, ok
-	}, func(newest string) error {
-		var record keyRecord
-		if err := readRecord(ctx, c.b, newest, magicKeys, &record); err != nil {
-			return err
-		}
-		if newest != keyRecordKey(id, record.Revision) || !c.w.keys.wrappedIn(&record) {
-			return corruptf("%s does not hold the volume's key", newest)
-		}
-		return nil
 	})
 }
 
-// markOldRecords handles one kind of record: the keys that epochOf accepts. It marks none unless
-// readBack succeeds for the newest.
-func (c *Collector) markOldRecords(s *Survey, firstEpoch uint64, epochOf func(key string) (uint64, bool), readBack func(newest string) error) error {
+// markOldRecords handles one kind of record: the keys that epochOf accepts. It marks none unless the
+// newest reads back.
+func (c *Collector) markOldRecords(ctx context.Context, s *Survey, firstEpoch uint64, epochOf func(key string) (uint64, bool)) error {
 	var records []*StoredObject
 	for i := range s.Objects {
 		if o := &s.Objects[i]; o.Role == RoleOther {
@@ -70,13 +59,35 @@ func (c *Collector) markOldRecords(s *Survey, firstEpoch uint64, epochOf func(ke
 	if len(old) == 0 {
 		return nil
 	}
-	if err := readBack(newest); unreadable(err) || errors.Is(err, ErrVersion) || errors.Is(err, objectstore.ErrArchived) {
-		return nil
-	} else if err != nil {
+	if ok, err := c.readsBack(ctx, newest); !ok {
 		return err
 	}
 	for _, o := range old {
 		o.Dead = true
 	}
 	return nil
+}
+
+// readsBack reports whether a record of one of the kinds in newestRecords is intact, so that it can
+// replace older ones. If the collector has the volume's keys, a key record must unwrap to them.
+func (c *Collector) readsBack(ctx context.Context, key string) (bool, error) {
+	var err error
+	switch id := c.w.id; {
+	case strings.HasPrefix(key, settingsPrefix(id)):
+		err = readRecord(ctx, c.b, key, magicSettings, new(SettingsRecord))
+	case strings.HasPrefix(key, diskPrefix(id)):
+		err = readRecord(ctx, c.b, key, magicDisk, new(Disk))
+	case strings.HasPrefix(key, damagePrefix(id)):
+		err = readRecord(ctx, c.b, key, magicDamage, new(damageRecord))
+	default:
+		var record keyRecord
+		err = readRecord(ctx, c.b, key, magicKeys, &record)
+		if err == nil && (key != keyRecordKey(record.Volume, record.Revision) || c.w.keys.Loaded() && !c.w.keys.wrappedIn(&record)) {
+			return false, nil
+		}
+	}
+	if unreadable(err) || errors.Is(err, ErrVersion) || errors.Is(err, objectstore.ErrArchived) {
+		return false, nil
+	}
+	return err == nil, err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/internal/format"
 )
 
@@ -155,6 +156,50 @@ func TestFormerOwnerCollectsNoRecordInUse(t *testing.T) {
 			t.Fatalf("request %d: %v", n, err)
 		}
 		wantRestorable(t, b, former.id)
+	}
+}
+
+func TestRecordsAreCollectedInAFullStore(t *testing.T) {
+	b, o := afterManyTerms(t, manyTerms)
+	_, err := collectAll(faulty.WithQuota(b, func() int64 { return 1 }), o)
+	noError(t, err)
+	wantRecords(t, b, keptRecords, keptRecords)
+	wantRestorable(t, b, o.id)
+}
+
+func TestMirrorKeepsOldRecordsUnlessItsNewestReadsBack(t *testing.T) {
+	unsteady(t)
+	for kind, replace := range map[string]func(*memBucket, *owner, int) error{
+		"/keys/": func(b *memBucket, o *owner, _ int) error { return o.keys.claim(ctx, b, o.Term()) },
+		"/disk/": func(b *memBucket, o *owner, _ int) error { return o.Term().PutDisk(ctx, b, o.id, Disk{}) },
+		"/unreadable/list/": func(_ *memBucket, o *owner, n int) error {
+			return o.PutDamage(ctx, KnownDamage{Objects: map[Position]bool{{Epoch: 1, Seq: uint64(n)}: true}})
+		},
+	} {
+		t.Run(kind, func(t *testing.T) {
+			source, o := afterManyTerms(t, manyTerms)
+			noError(t, replace(source, o, 1))
+			copied := cloneBucket(source)
+			noError(t, replace(source, o, 2))
+			maps.Copy(copied.objs, source.objs)
+			all := copied.keys(kind)
+			slices.Sort(all)
+			old, newest := all[:len(all)-1], all[len(all)-1]
+			noError(t, source.Delete(ctx, old...))
+
+			pair := &Pair{From: source, To: copied}
+			for _, body := range [][]byte{[]byte("corrupt"), copied.body(slices.Min(copied.keys("/settings/")))} {
+				copied.set(newest, body)
+				needed, err := pair.Delete(ctx, o.id, old)
+				if err != nil || len(old) == 0 || !slices.Equal(needed, old) || len(copied.keys(kind)) != len(all) {
+					t.Fatalf("of %v, the copy needs %v and has %v: %v", old, needed, copied.keys(kind), err)
+				}
+			}
+			copied.set(newest, source.body(newest))
+			if needed, err := pair.Delete(ctx, o.id, old); err != nil || len(needed) > 0 || !slices.Equal(copied.keys(kind), []string{newest}) {
+				t.Errorf("the repaired copy needs %v and has %v: %v", needed, copied.keys(kind), err)
+			}
+		})
 	}
 }
 
