@@ -66,6 +66,7 @@ func TestCompatAPI(t *testing.T) {
 	call(secondReleaseCalls)
 	call(thirdReleaseCalls)
 	call(fourthReleaseCalls)
+	call(fifthReleaseCalls)
 	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
@@ -82,6 +83,7 @@ func TestCompatAPI(t *testing.T) {
 		}
 		fields, _ := reply.(map[string]any)
 		delete(fields, "frees_bytes") // present only once it is measured
+		delete(fields, "schedule")    // depends on which schedule has run by now
 		for name := range fields {
 			output = append(output, command+": "+name)
 		}
@@ -305,6 +307,34 @@ const fourthReleaseCalls = `
 	POST /v1/volumes/h/check-recovery
 	POST /v1/volumes/missing/check-recovery
 	GET /v1/recovery`
+
+// fifthReleaseCalls covers the routes that 0.5.0 added. TestCompatStoredLevel6 runs whole passes.
+const fifthReleaseCalls = `
+	GET /v1/cost/prices
+	GET /v1/cost/meter
+	POST /v1/volumes/h/revert {"snapshot":"kept"}
+	POST /v1/volumes/h/revert {"snapshot":"missing"}
+	POST /v1/volumes/h/snapshots {"name":"later"}
+	GET /v1/volumes/h@later/image?format=incremental&since=kept
+	GET /v1/volumes/h@later/image?format=incremental&since=missing
+
+	PUT /v1/hosts/named {"initiator":"HOST"}
+	PUT /v1/hosts/second {"initiator":"HOST"}
+	PUT /v1/volumes/h/attachments/named {}
+	GET /v1/hosts
+	POST /v1/hosts/named/connect {}
+	POST /v1/hosts/missing/connect {}
+	DELETE /v1/volumes/h/attachments/named
+	DELETE /v1/hosts/named
+
+	POST /v1/volumes/p/import {"source":"disk","source_bytes":1048576}
+	POST /v1/volumes/p/import {"source":"another"}
+	POST /v1/volumes/p/import/start {"source":"disk","source_bytes":1048576}
+	GET /v1/volumes/p/import/digests?pass=unknown&offset=0
+	PUT /v1/volumes/p/import/delta?pass=unknown&records=1 short
+	GET /v1/volumes/p/image
+	DELETE /v1/volumes/p/import
+	DELETE /v1/volumes/p {"purge":true}`
 
 // wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
 func wantEveryRoute(t *testing.T, calls []string) {
