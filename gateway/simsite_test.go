@@ -75,49 +75,6 @@ func emptyPools() {
 	runtime.GC()
 }
 
-// watchForStall ends the process if the simulated clock stops. That happens when a goroutine waits
-// for a sync.Mutex whose holder sleeps. One look is not enough: a holder that assists the garbage
-// collector leaves its bubble meanwhile, and so seems to sleep.
-func watchForStall(name string, clock *atomic.Int64) (stop func()) {
-	ended := make(chan struct{})
-	go func() {
-		var earlier []string
-		for last := int64(-1); ; {
-			select {
-			case <-ended:
-				return
-			case <-time.After(10 * time.Second):
-			}
-			if now := clock.Load(); now != last {
-				last, earlier = now, nil
-				continue
-			}
-			ids, stacks := mutexWaiters()
-			if len(ids) > 0 && slices.Equal(ids, earlier) {
-				panic(name + ": simulated time has stopped: the holder of this mutex sleeps or is deadlocked\n\n" + strings.Join(stacks, "\n\n"))
-			}
-			earlier = ids
-		}
-	}()
-	return func() { close(ended) }
-}
-
-// mutexWaiters returns the goroutines of a bubble that wait for a mutex, or nothing if another one can run.
-func mutexWaiters() (ids, stacks []string) {
-	dump := make([]byte, 64<<20)
-	for g := range strings.SplitSeq(string(dump[:runtime.Stack(dump, true)]), "\n\n") {
-		header, _, _ := strings.Cut(g, "\n")
-		id, state, _ := strings.Cut(header, "[")
-		if !strings.Contains(state, "bubble") || strings.Contains(state, "durable") {
-			continue
-		} else if !strings.Contains(state, "Mutex") {
-			return nil, nil
-		}
-		ids, stacks = append(ids, id), append(stacks, g)
-	}
-	return ids, stacks
-}
-
 // newWorld makes a world in the caller's bubble. Hosts and replay need runWorld instead.
 func newWorld(t *testing.T, seed uint64) *simWorld {
 	testtier.SlowUnderRace(t)

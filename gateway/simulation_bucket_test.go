@@ -126,6 +126,8 @@ type trialRestore struct {
 	err       error
 	content   modelImage
 	snapshots map[string]modelImage // those that are readable
+
+	firstObject string // key of the volume's own object that holds its first block
 }
 
 func (r trialRestore) String() string {
@@ -161,6 +163,9 @@ func (s *simulation) tryRestore(v *modelVolume, from *modelBucket) (r trialResto
 		return image, err
 	}
 	r.content, r.err = read()
+	if at := blocks[0]; at != nil && state.Snapshots.Resolve(id, at.Epoch) == id {
+		r.firstObject = volumelog.LogKey(id, at.Position())
+	}
 	r.snapshots = map[string]modelImage{}
 	for _, snapshot := range state.Snapshots.Visible() {
 		if snapshot.Deleted || snapshot.Schedule != "" {

@@ -91,7 +91,7 @@ func (t simTurn) checkUploaded(c *modelCopy) {
 
 // checkDisk reads a volume or snapshot through its gateway.
 func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
-	excused := c.mayFail() || c.site.impaired()
+	excused := c.mayFail() || len(c.site.outages) > 0
 	err := s.persist(c.site, either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) (err error) {
 		defer func() { endPass(ctx, client, c.id, err) }()
 		return client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
@@ -107,6 +107,10 @@ func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (g
 	switch {
 	case err != nil && !excused && !c.mayFail():
 		s.failf("%s%s at %s is unreadable: %v", c.name, suffix, c.site.name, err)
+	case err != nil && s.recommended && !c.mayFail():
+		s.tracef("%s: the outages end, and a read is repeated", c.site.name)
+		c.site.endOutages()
+		return s.checkDisk(c, suffix, want)
 	case err != nil:
 		s.counts["reads that a fault explains"]++
 	case !want.has(got) && suffix == "" && c.states.has(got) && c.mayReadAnotherSite():
@@ -167,17 +171,21 @@ func (s *simulation) checkBuckets() {
 	}
 }
 
-// finish ends all faults, lets every delay expire, and checks all sites and buckets.
+// finish ends all faults, lets every delay expire, checks all sites and buckets, and demands progress.
 func (s *simulation) finish() {
+	if s.recommended {
+		s.writeDuringOutage()
+	}
 	s.tracef("all faults end")
 	s.checkBuckets()
 	for _, site := range s.sites {
 		site.endOutages()
 		s.start(site)
 	}
-	time.Sleep(2*longestDelay + 20*time.Second) // a purge, and then its way to the mirror
+	// A purge takes one delay, and its way to the mirror another. The recommended site is watched meanwhile.
+	time.Sleep(either(s.recommended, 0, 2*longestDelay) + 20*time.Second)
 	for _, site := range s.sites {
-		if s.observe(site); len(site.copies) > 0 {
+		if s.observe(site); len(site.copies) > 0 || s.recommended {
 			s.finishSite(simTurn{simulation: s, site: site})
 		}
 	}
@@ -187,6 +195,7 @@ func (s *simulation) finish() {
 }
 
 func (s *simulation) finishSite(t simTurn) {
+	t.demandCatchUp()
 	for _, t.c = range t.site.copies {
 		s.checkCopy(t.c)
 		if t.c.mayFail() {
@@ -196,8 +205,9 @@ func (s *simulation) finishSite(t simTurn) {
 	if t.c = nil; t.hasMirror() {
 		t.perform("waitMirror", func(t simTurn) { t.waitMirror(true) })
 	}
-	t.perform("health", func(t simTurn) { t.checkHealth(true) })
 	t.perform("record", simTurn.checkRecord)
+	t.demandProgress()
+	t.perform("health", func(t simTurn) { t.checkHealth(true) })
 	for _, t.c = range t.site.copies {
 		t.perform("checkRecovery", simTurn.checkRecovery)
 	}
@@ -209,7 +219,11 @@ func (s *simulation) rebuild() {
 	for _, site := range s.sites {
 		s.destroy(site)
 	}
-	t := simTurn{simulation: s, site: s.sites[2]}
+	if s.recommended {
+		spare := s.world.newSite("spare", siteOptions{bucket: s.buckets[0].shared, keys: s.keyFile()})
+		s.sites = append(s.sites, &modelSite{worldSite: spare, configured: s.buckets[0]})
+	}
+	t := simTurn{simulation: s, site: s.sites[len(s.sites)-1]}
 	s.start(t.site)
 	for _, v := range s.volumes {
 		owing := those(s.buckets[:], func(b *modelBucket) bool { return v.in(b).floor != nil && !v.mayBePurged(b) })

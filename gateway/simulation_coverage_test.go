@@ -95,6 +95,10 @@ func checkCoverage(t *testing.T, counts map[string]int) {
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		fmt.Fprintf(&report, "\n%7d %s", counts[name], name)
 	}
+	for _, kind := range []string{recommendedSites, otherSites} {
+		made, skipped := counts[kind+checksMade], counts[kind+checksSkipped]
+		fmt.Fprintf(&report, "\nprogress at %s: %d checks made, %d skipped (%.1f %%)", kind, made, skipped, 100*float64(skipped)/float64(max(1, made+skipped)))
+	}
 	t.Logf("campaign: %d seeds passed%s", counts["seeds"], &report)
 	for _, id := range changingRoutes() {
 		if counts["seeds"] >= seedsForCoverage && exemptRoutes[id] == "" && counts["succeeded: "+id] == 0 {

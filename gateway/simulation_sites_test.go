@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-const clusterEvery = 5 // seeds
+const clusterEvery = 5 // of the odd seeds
 
 // modelSite is a site, and what the model knows of it.
 type modelSite struct {
@@ -37,8 +37,11 @@ func simulate(t *testing.T, seed uint64, counts map[string]int) {
 		w.privateExtents = int(seed % 3) // with the default, maps this small are never shared
 		s := &simulation{
 			t: w.t, world: w, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
-			counts: counts, weights: map[simTheme]float64{},
+			counts: counts, weights: map[simTheme]float64{}, recommended: seed%2 == 0,
 		}
+		// The timer also covers the clean-up, in which the gateways stop.
+		limit := time.AfterFunc(longestSeed, func() { reportLivelock(t.Name(), "a step does not end") })
+		w.t.Cleanup(func() { limit.Stop() })
 		defer s.report()
 		defer s.countRoutes()()
 		s.build()
@@ -49,7 +52,7 @@ func simulate(t *testing.T, seed uint64, counts map[string]int) {
 func (s *simulation) report() {
 	alone := os.Getenv("ISERGATE_SEED") != ""
 	if s.t.Failed() || alone {
-		s.t.Logf("repeat with ISERGATE_SEED=%d; the steps were:\n%s", s.seed, strings.Join(s.trace, "\n"))
+		s.t.Logf("repeat with .ci/campaign %d; the steps were:\n%s", s.seed, strings.Join(s.trace, "\n"))
 	}
 	if alone {
 		s.t.Logf("the gateways logged:\n%s", s.world.logs())
@@ -64,6 +67,10 @@ func (s *simulation) build() {
 		b := s.world.newBucket(name)
 		s.buckets[i] = &modelBucket{index: i, name: name, url: b.url, shared: b}
 	}
+	if s.recommended {
+		s.buildRecommended()
+		return
+	}
 	if s.chance(0.4) {
 		s.masterKeys = []volumelog.MasterKey{{1}}
 	}
@@ -76,7 +83,7 @@ func (s *simulation) build() {
 			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 6, 0, level),
 			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace, c.GC.KeepTombstones = grace, time.Minute },
 		}
-		if o.nodes == 3 && level >= 5 && s.seed%(2*clusterEvery) == 0 {
+		if o.nodes == 3 && level >= 5 && s.seed%(4*clusterEvery) == clusterEvery {
 			o.configure = func(c *config.Config) { c.GC.Grace, c.Cluster.Witness = grace, c.Name == name+"3" }
 			s.tracef("node %s3 is a witness", name)
 		}

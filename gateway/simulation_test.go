@@ -17,13 +17,15 @@ import (
 
 const (
 	simulationSteps   = 60
+	recommendedSteps  = 40 // all at one site
 	stepsAfterErasure = 10
 	commandTimeout    = 35 * time.Second
 	longestDelay      = 40 * time.Second // of a purge, or of a mirror's deletions
+	longestSeed       = 6 * time.Hour    // of simulated time
 )
 
-// TestSimulation runs random commands, faults and mistakes against three sites and two buckets, and
-// compares the sites and the buckets with a model. See TESTING.md.
+// TestSimulation runs random commands, faults and mistakes against sites and their buckets, compares
+// them with a model, and demands progress once the faults have ended. See TESTING.md.
 func TestSimulation(t *testing.T) {
 	first, last := testtier.Seeds(t, 4, 12, 3000)
 	counts := map[string]int{}
@@ -45,6 +47,7 @@ type simulation struct {
 	weights map[simTheme]float64
 	serial  uint32
 
+	recommended bool // one cluster with every protection, and ordinary faults only
 	actionBegan time.Time
 
 	sites      []*modelSite
@@ -119,7 +122,11 @@ func (s *simulation) run() {
 	s.weights[oneOf(s, themeMirror, themeStandby)] = 2
 	s.lastSite = s.sites[0]
 	onSites, onCopies := siteActions(), copyActions()
-	for range simulationSteps {
+	if s.recommended {
+		s.weights[themeStandby], s.weights[themeRestore], s.weights[themeRollbacks] = 0, 0, 0
+		onSites = those(onSites, keepsMirror)
+	}
+	for range either(s.recommended, recommendedSteps, simulationSteps) {
 		s.step(s.choose(onSites, onCopies))
 	}
 	if s.weights[themeRollbacks] > 0 && s.eraseRestores() {

@@ -51,7 +51,7 @@ func creationActions() []simAction {
 func (t simTurn) newVolume() api.CreateVolume {
 	r := api.CreateVolume{
 		Name: t.newName("vol"), SizeBytes: 1 << 20, BlockSize: modelBlock, Flush: either(t.chance(0.3), "object", ""),
-		Encrypt: len(t.masterKeys) > 0 && t.chance(0.7),
+		Encrypt: t.recommended || len(t.masterKeys) > 0 && t.chance(0.7),
 	}
 	r.Cache, r.HistorySeconds, r.Protected = t.firstSettings()
 	return r

@@ -1,0 +1,58 @@
+package gateway
+
+import (
+	"slices"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+// An excuse names the disaster or mistake in the model that prevents progress until an operator
+// repairs it. It is empty if there is none. The recommended site accepts no excuse.
+
+func (t simTurn) volumeExcuse() string {
+	switch c := t.c; {
+	case c.fenced:
+		return "taken over by another site"
+	case c.damaged:
+		return "damaged in its bucket"
+	case c.leaving || c.mayPurge():
+		return "being deleted"
+	case t.site.state.Standby.Role.Changing():
+		return "an unfinished switch-over"
+	}
+	return ""
+}
+
+func (t simTurn) mirrorExcuse() string {
+	switch b := t.otherBucket(t.c.bucket); {
+	case t.volumeExcuse() != "":
+		return t.volumeExcuse()
+	case t.c.takenOverIn(b):
+		return "taken over in the mirror"
+	case t.c.restsOnDamage(b):
+		return "damaged in the mirror"
+	case t.follows():
+		return "a standby does not mirror"
+	}
+	return ""
+}
+
+func (t simTurn) problemExcuse(p api.Problem) string {
+	ofVolumes := func(excuse func(simTurn) string) string {
+		for _, t.c = range t.site.copies {
+			if named := len(p.Volumes) == 0 || slices.Contains(p.Volumes, t.c.listed.Name); named && excuse(t) != "" {
+				return excuse(t)
+			}
+		}
+		return ""
+	}
+	switch p.Code {
+	case api.ProblemSiteTakenOver, api.ProblemStandbyBehind, api.ProblemStandbyNotReady:
+		return either(t.site.state.Standby.Role != "", "depends on another site", "")
+	case api.ProblemPurgeSuspended:
+		return "a purge awaits confirmation"
+	case api.ProblemMirrorBehind, api.ProblemMirrorDiverged, api.ProblemRecoveryFailed:
+		return ofVolumes(simTurn.mirrorExcuse)
+	}
+	return ofVolumes(simTurn.volumeExcuse)
+}
