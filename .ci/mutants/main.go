@@ -5,6 +5,7 @@
 //	go run ./.ci/mutants -run REGEXP     those whose name matches
 //	go run ./.ci/mutants -skip REGEXP    those whose name does not match
 //	go run ./.ci/mutants -shard 1/2      the first half of the list
+//	go run ./.ci/mutants -record         also notes in seeds.json which seed has found each change
 //	go run ./.ci/mutants -check          only that each change still applies; takes a second
 package main
 
@@ -23,7 +24,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -45,6 +45,7 @@ type test struct {
 	pkg, run string
 	env      []string // NAME=VALUE
 	args     []string // of the test's own
+	replay   bool     // it runs on the replay build
 }
 
 // String is the command as it is typed into a shell.
@@ -61,16 +62,6 @@ func (t test) String() string {
 		words = append(append(words, "-args"), t.args...)
 	}
 	return strings.Join(words, " ")
-}
-
-// control returns the run that must pass without the change, given the test that failed with it.
-// Of a simulation, that is the seed that failed.
-func (t test) control(failed string) test {
-	if _, seed, ok := strings.Cut(failed, "TestSimulation/seed="); ok {
-		t.env = slices.DeleteFunc(slices.Clone(t.env), func(v string) bool { return strings.HasPrefix(v, "ISERGATE_SEEDS=") })
-		t.env = append(t.env, "ISERGATE_SEEDS="+seed+"-"+seed)
-	}
-	return t
 }
 
 // outcome is what became of a run.
@@ -96,9 +87,18 @@ var (
 	beside = regexp.MustCompile(`^(seed \d+$|campaign: )`)
 )
 
-// runTest runs t, with the Go files of overlay in the place of those of the tree; overlay may be empty. It ends with ctx.
-func runTest(ctx context.Context, t test, overlay string) (o outcome, err error) {
-	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=30m", "-exec=env -u GOGC", "-run", t.run, t.pkg}
+// runTest runs t, with files in the place of those of the tree. It ends with ctx.
+func runTest(ctx context.Context, t test, files map[string][]byte) (o outcome, err error) {
+	dir, err := os.MkdirTemp("", "isergate-mutants-")
+	if err != nil {
+		return o, err
+	}
+	defer os.RemoveAll(dir)
+	overlay, variables, err := writeOverlay(dir, files, t.replay)
+	if err != nil {
+		return o, err
+	}
+	args := []string{"test", "-json", "-count=1", "-failfast", "-vet=off", "-timeout=1h", "-exec=env -u GOGC " + variables, "-run", t.run, t.pkg}
 	if len(t.args) > 0 {
 		args = append(append(args, "-args"), t.args...)
 	}
@@ -107,9 +107,8 @@ func runTest(ctx context.Context, t test, overlay string) (o outcome, err error)
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) } // the test too, and not go alone
 	cmd.Env = append(append(os.Environ(), "ISERGATE_SYSTEM=1"), t.env...)
 	cmd.Env = append(cmd.Env, "GOGC=400") // for the compiler and linker, which take most of the time
-	if overlay != "" {                    // in the environment, for tests that build the program
-		cmd.Env = append(cmd.Env, strings.TrimSpace("GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay))
-	}
+	// The overlay is in the environment for the tests that build the program.
+	cmd.Env = append(cmd.Env, "GOFLAGS="+os.Getenv("GOFLAGS")+" -overlay="+overlay)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -191,26 +190,30 @@ func (m *mutant) apply(root string) (map[string][]byte, error) {
 	return files, nil
 }
 
-// overlay writes the changed files, and what tells the compiler about them, to dir.
-func (m *mutant) overlay(root, dir string) (string, error) {
-	files, err := m.apply(root)
-	if err != nil {
-		return "", err
-	}
-	replace := map[string]string{}
-	for path, b := range files {
-		changed := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(replace)))
-		if err := os.WriteFile(changed, b, 0o600); err != nil {
-			return "", err
+// writeOverlay writes files and their overlay to dir. With replay, the overlay includes the replay
+// build, whose tests need the variables.
+func writeOverlay(dir string, files map[string][]byte, replay bool) (path, variables string, err error) {
+	path = filepath.Join(dir, "json")
+	overlay := struct{ Replace map[string]string }{map[string]string{}}
+	if replay {
+		cmd := exec.Command(".ci/overlay", dir)
+		cmd.Stderr = os.Stderr
+		printed, errRun := cmd.Output()
+		text, errRead := os.ReadFile(path)
+		if err := cmp.Or(errRun, errRead, json.Unmarshal(text, &overlay)); err != nil {
+			return "", "", err
 		}
-		replace[path] = changed
+		variables = strings.TrimSpace(string(printed))
 	}
-	j, err := json.Marshal(map[string]map[string]string{"Replace": replace})
-	if err != nil {
-		return "", err
+	for name, text := range files {
+		changed := filepath.Join(dir, fmt.Sprintf("changed%d.go", len(overlay.Replace)))
+		if err := os.WriteFile(changed, text, 0o600); err != nil {
+			return "", "", err
+		}
+		overlay.Replace[name] = changed
 	}
-	path := filepath.Join(dir, "overlay.json")
-	return path, os.WriteFile(path, j, 0o600)
+	text, err := json.Marshal(overlay)
+	return path, variables, cmp.Or(err, os.WriteFile(path, text, 0o600))
 }
 
 // tableCell makes text fit for a cell of a Markdown table.
@@ -224,6 +227,7 @@ func tableCell(s string) string {
 
 func run(ctx context.Context) error {
 	check := flag.Bool("check", false, "only look whether each change still applies")
+	record := flag.Bool("record", false, "note in "+seedsFile+" which seed has found each change")
 	only := flag.String("run", "", "regular expression: only the changes whose name matches")
 	skip := flag.String("skip", "^$", "regular expression: leave out the changes whose name matches")
 	shard := flag.String("shard", "1/1", "I/N: only part I of the list, divided into N parts")
@@ -266,41 +270,43 @@ func run(ctx context.Context) error {
 	if len(list) == 0 {
 		return fmt.Errorf("no change has a name that matches %q", *only)
 	}
-	if *check {
-		return nil
-	}
-
-	dir, err := os.MkdirTemp("", "isergate-mutants-")
-	if err != nil {
+	known, err := readSeeds()
+	if err != nil || *check {
 		return err
 	}
-	defer os.RemoveAll(dir)
+
 	began := time.Now()
 	unchanged := map[string]outcome{} // how tests end without any change
 	noticed := 0
 	var table strings.Builder
 	table.WriteString("| what is broken | where | noticed by | after | which said |\n|---|---|---|---|---|\n")
 	for _, m := range list {
-		path, err := m.overlay(root, dir)
+		files, err := m.apply(root)
 		if err != nil {
 			return err
 		}
-		o, err := runTest(ctx, m.test, path)
+		o, err := known.search(m, func(t test) (outcome, error) { return runTest(ctx, t, files) })
 		if err != nil {
 			return err
 		}
-		control := m.test.control(o.test)
+		seed := m.test.seedOf(o)
+		control := m.test.only(seed) // must pass without the change
 		if _, ran := unchanged[control.String()]; o.failed && !ran {
-			if unchanged[control.String()], err = runTest(ctx, control, ""); err != nil {
+			if unchanged[control.String()], err = runTest(ctx, control, nil); err != nil {
 				return err
 			}
 		}
 		if c := unchanged[control.String()]; c.failed || c.broken != "" {
 			o.broken = "fails without any change: " + cmp.Or(c.broken, c.message)
 		}
-		by, after := "`"+m.test.String()+"`", fmt.Sprintf("%.1f s", o.after.Seconds())
+		by, after := "`"+control.String()+"`", fmt.Sprintf("%.1f s", o.after.Seconds())
 		if o.failed && o.broken == "" {
 			noticed++
+			if *record && seed != 0 {
+				if err := known.record(m.name, seed); err != nil {
+					return err
+				}
+			}
 		} else {
 			by, after, o.message = "**nobody**: "+by, "-", o.broken
 		}

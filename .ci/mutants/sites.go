@@ -1,7 +1,11 @@
 package main
 
-// simulated finds a bug by random sequences of the whole-system simulation. It ends at the first.
-var simulated = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=300", "GOMAXPROCS=1"}}
+// simulated finds a bug by random sequences of the whole-system simulation. It searches the odd
+// seeds, which have several sites.
+var simulated = test{pkg: "./gateway", run: "TestSimulation$/[13579]$", env: []string{"ISERGATE_SEEDS=1200"}, replay: true}
+
+// simulatedByDefault is for the bugs that the seeds of make test must find.
+var simulatedByDefault = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=12"}, replay: true}
 
 // These changes let a mirror delete on evidence from another bucket.
 func init() {
