@@ -57,13 +57,14 @@ func (v *Volume) awaitRestorable(ctx context.Context, lsn LSN) error {
 	return nil
 }
 
-// awaitLevel waits up to d for lsn to reach a level, and then returns context.DeadlineExceeded.
-func (v *Volume) awaitLevel(ctx context.Context, level Level, d time.Duration, lsn LSN) error {
+// awaitLevel waits up to d for lsn to reach m, the watermark of level, and then returns
+// context.DeadlineExceeded.
+func (v *Volume) awaitLevel(ctx context.Context, m *mark, level Level, d time.Duration, lsn LSN) error {
 	if level != Object {
-		return v.markOf(level).waitFor(ctx, d, lsn)
+		return m.waitFor(ctx, d, lsn)
 	}
 	began := time.Now()
-	if err := v.object.waitFor(ctx, d, lsn); err != nil || !v.hidden(level) {
+	if err := m.waitFor(ctx, d, lsn); err != nil || !v.hidden(level) {
 		return err
 	}
 	return work.Within(ctx, d-time.Since(began), v.integrity.AwaitBridge)

@@ -191,7 +191,7 @@ func (h gcHost) Snapshots() *volumelog.SnapshotTable { return h.v.storedTable() 
 func (h gcHost) Backlog() (bytes int64, committed uint64) {
 	bytes, _, _ = h.v.budget.usage()
 	if h.v.replicated {
-		return bytes, uint64(h.v.quorum.get().LSN)
+		return bytes, uint64(h.v.committed.get().LSN)
 	}
 	return bytes, math.MaxUint64
 }

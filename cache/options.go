@@ -64,7 +64,8 @@ type Options struct {
 	// Clock replaces time.Now as the wall clock that dates writes; tests use it.
 	Clock func() time.Time
 
-	// OnServing is called when a replica begins to serve its volume. It must not block, and may be nil.
+	// OnServing is called when a replica begins to serve its volume, and when it gains enough copies
+	// for level quorum. It must not block, and may be nil.
 	OnServing func(uuid.UUID)
 	// OnUploadWanted is called when a replica needs its owner to upload, to free the journal. Likewise.
 	OnUploadWanted func(uuid.UUID)

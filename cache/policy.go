@@ -17,7 +17,7 @@ type Level uint8
 const (
 	Memory Level = 1 // the owner's RAM
 	Local  Level = 2 // the owner's journal, synced
-	Quorum Level = 3 // the journals, synced, of every node of the in-sync set
+	Quorum Level = 3 // the journals, synced, of every in-sync node, and of a majority of the placement
 	Object Level = 4 // the object store, in order
 )
 

@@ -27,3 +27,7 @@ func (e *Engine) ProbeDisk() (time.Duration, error) {
 
 // JournalErr returns the error that has made the journal fail, or nil.
 func (e *Engine) JournalErr() error { return e.journal.Err() }
+
+// CheckJournalFiles looks for a deleted journal file now, instead of within a few seconds. It
+// reports one by the event journal_file_deleted.
+func (e *Engine) CheckJournalFiles() { e.space.checkFiles() }

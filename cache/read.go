@@ -305,10 +305,10 @@ func (v *Volume) commits(p *work.Timeout, dirty []extent.Extent) error {
 	for i := range dirty {
 		newest = max(newest, LSN(dirty[i].LSN))
 	}
-	if newest <= v.quorum.get().LSN || v.policy.Load().Ack < Quorum || newest <= v.acked.get().LSN {
+	if newest <= v.committed.get().LSN || v.policy.Load().Ack < Quorum || newest <= v.acked.get().LSN {
 		return nil
 	}
-	return v.reach(p.Context(), Quorum, newest)
+	return v.reachCommit(p.Context(), newest)
 }
 
 // plan says where the range is: extents in memory and of the journal, whose Epoch is 0 and which are held or

@@ -69,7 +69,7 @@ func (r *Replica) Lapse(lapsed bool) {
 		return
 	}
 	v.endTerm()
-	for _, m := range []*mark{&v.quorum, &v.object} {
+	for _, m := range []*mark{&v.committed, &v.quorum, &v.object} {
 		if lapsed {
 			m.suspend(ErrStandby)
 		} else {
@@ -89,14 +89,6 @@ func (v *Volume) whileServed(ctx context.Context) (context.Context, context.Canc
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(term, func() { cancel(ErrStandby) })
 	return ctx, func() { stop(); cancel(nil) }
-}
-
-// Committed moves the quorum watermark.
-func (r *Replica) Committed(lsn LSN) {
-	r.v.quorum.advance(lsn, time.Now())
-	r.v.uncommitted.commit(lsn)
-	r.v.destage.Commit(uint64(lsn))
-	r.v.contractReached()
 }
 
 // InBucket tells a replica that the bucket has everything up to lsn. The home map follows, as far as the node's own records go.
@@ -568,7 +560,7 @@ func (v *Volume) standBy(err error) {
 		}
 	}
 	v.endTerm()
-	for _, m := range []*mark{&v.local, &v.quorum, &v.object} {
+	for _, m := range []*mark{&v.local, &v.committed, &v.quorum, &v.object} {
 		m.suspend(err)
 	}
 	v.destage.Notify()
@@ -582,7 +574,7 @@ func (v *Volume) takeOffice(r *role) bool {
 	if v.role != r || prev == nil || prev.Final() {
 		return false
 	}
-	for _, m := range []*mark{&v.local, &v.quorum, &v.object} {
+	for _, m := range []*mark{&v.local, &v.committed, &v.quorum, &v.object} {
 		m.resume()
 	}
 	v.term, v.endTerm = context.WithCancel(v.ctx)

@@ -89,10 +89,18 @@ func (s *space) checkFiles() {
 	if s.fileDeleted.Load() {
 		return
 	}
-	if path := s.e.journal.DeletedFile(); path != "" {
-		s.fileDeleted.Store(true)
-		s.e.destage.WakeBacklog()
-		s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_file_deleted", Text: "journal file " + path + " was deleted, so new writes are refused"})
+	path := s.e.journal.DeletedFile()
+	if path == "" || s.fileDeleted.Swap(true) {
+		return
+	}
+	s.e.opt.Events(Event{Time: time.Now(), Severity: "error", Type: "journal_file_deleted", Text: "journal file " + path + " was deleted, so new writes are refused"})
+	for _, v := range s.e.all() {
+		if v.serving() == nil {
+			v.destage.Urge(uint64(v.local.get().LSN))
+		}
+		if rep, ok := v.replicator().(interface{ Wake() }); ok { // see Replica.JournalDeleted
+			rep.Wake()
+		}
 	}
 }
 

@@ -82,6 +82,8 @@ type Volume struct {
 	endedEpoch  uint64             // guarded by mu: of the newest end record
 	history     logHistory         // guarded by mu
 	inFlight    inFlight
+	committed   mark                      // synced on every in-sync replica; see quorum.go
+	shortfall   atomic.Pointer[shortfall] // nil while enough replicas are in sync
 	uncommitted uncommitted
 	follower    following
 
@@ -134,6 +136,7 @@ func (v *Volume) stop(state State, err error) bool {
 	}
 	v.acked.fail(err)
 	v.local.fail(err)
+	v.committed.fail(err)
 	v.quorum.fail(err)
 	v.object.fail(err)
 	v.budget.fail(err)
@@ -198,15 +201,19 @@ func (v *Volume) Status() Status {
 	if o == nil || o.State != work.Standby { // only the owner keeps it up to date
 		s.BucketDamage = damage.Summary()
 	}
-	switch locked := v.home.Locked(); {
+	switch locked, short := v.home.Locked(), v.shortfall.Load(); {
 	case locked != nil && (o == nil || o.State == work.Opening):
 		s.State, s.Reason, s.ContractMet = StateLocked, locked.Error(), false
 	case o != nil:
 		s.State, s.Reason, s.ContractMet = State(o.State), o.Err.Error(), false
 	case s.BucketDamage != "":
 		s.State, s.Reason, s.ContractMet = StateDegraded, damage.Err().Error(), false
+	case v.e.space.fileDeleted.Load():
+		s.State, s.Reason, s.ContractMet = StateDegraded, outOfReach(Local, "a file of the journal was deleted"), false
 	case !s.ContractMet:
 		s.State, s.Reason = StateDegraded, outOfReach(level, v.obstacle(level, s.LastObjectError))
+	case short != nil && s.Config.Policy.Flush >= Quorum: // no command has waited long yet
+		s.State, s.Reason, s.ContractMet = StateAvailable, outOfReach(Quorum, short.String()), false
 	default:
 		s.State, s.Reason = StateAvailable, v.e.space.why() // soon no write can be taken
 	}
@@ -224,9 +231,11 @@ func (v *Volume) SetPolicy(p Policy, dirtyBudget int64, writeThrough bool) error
 		return err
 	}
 	now := v.policy.Load().Ack
-	if v.replicated && now >= Quorum && v.policy.Load().OnUnmet != Degrade && v.quorum.get().LSN < v.acked.get().LSN && v.serving() == nil {
+	if v.replicated && now >= Quorum && v.policy.Load().OnUnmet != Degrade && v.committed.get().LSN < v.acked.get().LSN && v.serving() == nil {
 		// The next owner judges by the policy what may have been lost.
-		if err := work.Within(v.ctx, v.e.opt.CommandWait, func(ctx context.Context) error { return v.Wait(ctx, Quorum) }); err != nil {
+		acked := v.acked.get().LSN
+		v.hurry(acked)
+		if err := v.committed.waitFor(v.ctx, v.e.opt.CommandWait, acked); err != nil {
 			return fmt.Errorf("the policy is applied, but earlier writes have not reached quorum yet: %w", err)
 		}
 	}
@@ -301,6 +310,9 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 	if level == Object {
 		defer v.tier.AwaitFills(ctx)
 		return v.awaitIntact(ctx, v.lastWrite(lsn))
+	}
+	if level == Quorum {
+		return v.awaitQuorum(ctx, lsn)
 	}
 	if m := v.markOf(level); m != nil {
 		v.hurry(lsn)
@@ -404,7 +416,16 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 	if level == Object {
 		lsn = v.lastWrite(lsn)
 	}
-	m := v.markOf(level)
+	return v.reachMark(ctx, v.markOf(level), level, lsn)
+}
+
+// reachCommit is reach for reads and notes, which only need every later owner to have lsn.
+func (v *Volume) reachCommit(ctx context.Context, lsn LSN) error {
+	return v.reachMark(ctx, &v.committed, Quorum, lsn)
+}
+
+// reachMark is reach for the watermark m. It reports a delay as one of level.
+func (v *Volume) reachMark(ctx context.Context, m *mark, level Level, lsn LSN) error {
 	if m == nil || m.get().LSN >= lsn && !v.hidden(level) {
 		return nil
 	}
@@ -417,7 +438,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 	}
 	v.hurry(lsn)
 	defer v.waits.of(level).addSince(time.Now())
-	err := v.awaitLevel(ctx, level, v.e.opt.UnmetAfter, lsn)
+	err := v.awaitLevel(ctx, m, level, v.e.opt.UnmetAfter, lsn)
 	if err != context.DeadlineExceeded || ctx.Err() != nil {
 		return err
 	}
@@ -433,7 +454,7 @@ func (v *Volume) reach(ctx context.Context, level Level, lsn LSN) error {
 		return fmt.Errorf("level %s not reached in %s: %w", level, v.e.opt.UnmetAfter, ErrUnmet)
 	}
 	v.contractUnmet(level, lsn, false)
-	err = v.awaitLevel(ctx, level, v.e.opt.CommandWait-v.e.opt.UnmetAfter, lsn)
+	err = v.awaitLevel(ctx, m, level, v.e.opt.CommandWait-v.e.opt.UnmetAfter, lsn)
 	if err == context.DeadlineExceeded && ctx.Err() == nil {
 		return fmt.Errorf("level %s not reached in %s: %w", level, v.e.opt.CommandWait, ErrBusy)
 	}
@@ -460,6 +481,9 @@ func (v *Volume) isDegraded(lsn LSN) bool {
 func (v *Volume) obstacle(level Level, objectErr string) string {
 	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter/2 {
 		return fmt.Sprintf("the journal device has been unresponsive for %s", stalled.Round(100*time.Millisecond))
+	}
+	if short := v.shortfall.Load(); level == Quorum && short != nil {
+		return short.String()
 	}
 	if level < Object && objectErr != "" {
 		objectErr = "the dirty budget or the journal is full, and uploads are failing: " + objectErr
@@ -544,13 +568,16 @@ func (v *Volume) contractReached() {
 	oldest := v.destage.Oldest()
 	behind := !oldest.IsZero() && time.Since(oldest) > v.e.opt.UnmetAfter/2
 	v.mu.Lock()
-	hidden := v.hidden(v.unmet.level)
+	hidden := v.hidden(v.unmet.level) || v.waitsForCopies()
 	if !behind && !hidden {
 		v.unmet.degraded = false
 	}
 	m := v.local.get()
-	if v.unmet.level > Local {
-		m = v.markOf(v.unmet.level).get()
+	switch v.unmet.level {
+	case Quorum:
+		m = v.committed.get() // ahead of quorum only while copies are missing
+	case Object:
+		m = v.object.get()
 	}
 	since := v.unmet.since
 	met := !since.IsZero() && !hidden && !v.unmet.degraded && m.LSN >= v.unmet.until && v.recoveredFrom(v.unmet.refused)

@@ -225,11 +225,17 @@ func (o *op) settle() error {
 
 // finish waits until the op is answered and at the level due.
 func (o *op) finish(ctx context.Context, due Level, lsn LSN) error {
-	v, told, office := o.v, o.told, o.office
+	v, told, office, isNote := o.v, o.told, o.office, o.note != nil
 	if err := o.settle(); err != nil || told {
 		return err
 	}
-	if err := v.reach(ctx, due, lsn); err != nil {
+	var err error
+	if isNote && due == Quorum { // the repair of a bucket takes notes, and new replicas may need it
+		err = v.reachCommit(ctx, lsn)
+	} else {
+		err = v.reach(ctx, due, lsn)
+	}
+	if err != nil {
 		return err
 	}
 	if v.replicated && office != v.offices.Load() { // the record at lsn may be another owner's by now

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
 )
 
@@ -81,7 +82,7 @@ func (b *balance) examine(now time.Time, s *meta.State, seen func(uuid.UUID) fit
 }
 
 // replicas returns volumes with the placement that they should have now: those first that are on the fewest nodes. At most so many are copied at a time; one that takes too long gives its
-// turn to another. Volumes that cannot commit do not wait.
+// turn to another. Urgent volumes do not wait.
 func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fitness) (changed []*meta.Volume) {
 	type need struct {
 		v     *meta.Volume
@@ -121,7 +122,7 @@ func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fi
 	b.copying = copying
 	slices.SortStableFunc(needs, func(a, b need) int { return cmp.Compare(a.alive, b.alive) })
 	for _, n := range needs {
-		if busy >= b.moves && (len(changed) >= maxHandOver || all.rescue(n.v, n.c) == nil) {
+		if busy >= b.moves && (len(changed) >= maxHandOver || !all.urgent(s, n.v, n.c)) {
 			continue
 		}
 		next := all.next(s, n.v, n.c) // where there is little has changed
@@ -136,6 +137,12 @@ func (b *balance) replicas(now time.Time, s *meta.State, seen func(uuid.UUID) fi
 		busy++
 	}
 	return changed
+}
+
+// urgent reports whether a volume's writes wait for its next placement.
+func (p *layout) urgent(s *meta.State, v *meta.Volume, c *meta.Configuration) bool {
+	needsPeers := v.Policy.Flush >= cache.Quorum && len(v.Placement) < s.QuorumCopies(v)
+	return needsPeers || p.rescue(v, c) != nil
 }
 
 // copying reports whether a volume has a replica that is being made, or brought up to date.

@@ -32,7 +32,7 @@ const (
 // Need is something that a node needs to serve volumes, and that every node can check in the same way.
 type Need struct {
 	Cause Cause  `json:"cause"`           // of the verdict if the node lacks it
-	Name  string `json:"name,omitempty"`  // a bucket's URL, or a key's ID
+	Name  string `json:"name,omitempty"`  // a bucket's URL, a key's ID, or NeedJournal
 	Write bool   `json:"write,omitempty"` // the bucket must accept uploads
 }
 

@@ -263,8 +263,9 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID
 	}
 	var owner *place
 	for _, x := range all.places {
-		// A restored volume has to begin on the node that loaded it. A witness then hands it over.
-		if !x.takes() || x.Witness && (x.ID != self || v.FirstEpoch <= 1) {
+		// A restored volume has to begin on the node that loaded it. If that cannot serve, it hands over.
+		loaded, cannotServe := x.ID == self && v.FirstEpoch > 1, x.Witness || verdicts[x.ID].refusesWrites()
+		if !x.takes() || cannotServe && !loaded {
 			continue
 		}
 		if owner == nil || cmp.Or(first(x.ID == self)-first(owner.ID == self), first(x.fit())-first(owner.fit()), owned[x.ID]-owned[owner.ID]) < 0 {
@@ -272,7 +273,7 @@ func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID
 		}
 	}
 	if owner == nil {
-		return fmt.Errorf(`%w: no node can take a new volume, because each is offline or draining: see "isergate cluster list"`, meta.ErrRefused)
+		return fmt.Errorf(`%w: no node can take a new volume, because each is offline or draining, or its journal has failed: see "isergate cluster list"`, meta.ErrRefused)
 	}
 	v.Placement, owner.slow = []uuid.UUID{owner.ID}, false // it has to be among the chosen
 	for _, x := range all.choose(s, v, &meta.Configuration{Owner: owner.ID}) {

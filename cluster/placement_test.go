@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
 )
 
@@ -291,5 +292,18 @@ func TestMostEndangeredFirst(t *testing.T) {
 	}
 	if late := b.replicas(now.Add(time.Minute), s, seen); len(late) != 3 {
 		t.Errorf("a copy that takes too long holds up others: %d", len(late))
+	}
+}
+
+func TestVolumesWithoutQuorumDoNotWaitForTheirTurn(t *testing.T) {
+	for policy, want := range map[cache.Policy]int{cache.DefaultPolicy: 1, cache.ClusterPolicy: 3} {
+		s, seen := town(t, "u u", "0", "0", "0")
+		for _, v := range s.Volumes {
+			v.Policy = policy
+		}
+		b := balance{moves: 1, lost: time.Minute}
+		if got := len(b.replicas(time.Now(), s, seen)); got != want {
+			t.Errorf("at level %s, %d volumes get a replica, want %d", policy.Flush, got, want)
+		}
 	}
 }

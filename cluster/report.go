@@ -85,8 +85,8 @@ func (m *Member) Successor(volume uuid.UUID) uuid.UUID {
 		return node
 	}
 	node := s.DefaultSuccessor(c)
-	if cause := g.Verdicts[node].Cause; cause != "" {
-		return s.Successor(c, map[uuid.UUID]int{node: cause.reluctance()})
+	if verdict := g.Verdicts[node]; verdict.Cause != "" {
+		return s.Successor(c, map[uuid.UUID]int{node: verdict.reluctance()})
 	}
 	return node
 }

@@ -25,14 +25,24 @@ const (
 
 // The parts of layout.reluctance. A volume moves only to a node with a lower sum.
 const (
-	reluctanceDegraded = 1 // hosts are served, but slowly
-	reluctanceLeaving  = 2 // for each step of meta.State.Leaving
-	reluctanceUnable   = 8 // some of the hosts' commands wait
-	reluctanceWitness  = 16
+	reluctanceDegraded = 1  // hosts are served, but slowly
+	reluctanceLeaving  = 2  // for each step of meta.State.Leaving
+	reluctanceUnable   = 8  // some of the hosts' commands wait
+	reluctanceRefusing = 16 // no write succeeds
+	reluctanceWitness  = 32
 )
 
-func (c Cause) reluctance() int {
-	switch c {
+// NeedJournal is the name of the Need with CauseDisk that stands for the journal alone.
+const NeedJournal = "journal"
+
+// refusesWrites reports whether the node's journal is unusable.
+func (v Verdict) refusesWrites() bool { return v.Cause == CauseDisk && v.Name == NeedJournal }
+
+func (v Verdict) reluctance() int {
+	if v.refusesWrites() {
+		return reluctanceRefusing
+	}
+	switch v.Cause {
 	case CauseLinks, CauseBucket, CauseKey:
 		return reluctanceUnable
 	case "":
@@ -101,7 +111,7 @@ func newJudge(now time.Time, inherited map[uuid.UUID]Verdict) *judge {
 func (j *judge) rule(now time.Time, s *meta.State, reports map[uuid.UUID]Report, seen func(uuid.UUID) fitness) rulings {
 	r := rulings{verdicts: map[uuid.UUID]Verdict{}, slow: j.speed.judge(now, s, reports), lacking: map[replicaKey]int{}}
 	add := func(node uuid.UUID, v Verdict) {
-		if v.Cause.reluctance() > r.verdicts[node].Cause.reluctance() {
+		if v.reluctance() > r.verdicts[node].reluctance() {
 			r.verdicts[node] = v
 		}
 	}
@@ -143,7 +153,7 @@ func (r *rulings) weigh(s *meta.State, node uuid.UUID, f Fault) {
 		}
 		for _, id := range lacking {
 			if key := (replicaKey{volume, id}); !slices.Contains(f.Better, id) {
-				r.lacking[key] = max(r.lacking[key], f.Cause.reluctance())
+				r.lacking[key] = max(r.lacking[key], f.reluctance())
 			}
 		}
 	}

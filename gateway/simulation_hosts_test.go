@@ -56,6 +56,7 @@ func hostActions() []simAction {
 	isMapped := func(t simTurn) bool { return len(t.c.listed.Mappings) > 0 }
 	return []simAction{
 		{"write", themeData, when(simTurn.isLive, 7, 0), simTurn.write},
+		{"clone without the peers", themeCluster, when(simTurn.canCloneAlone, 2, 0), simTurn.cloneAlone},
 		{"mapLUN", themeLUNs, when(isMapped, 0.1, 1), func(t simTurn) { t.mapLUN(api.MapLUN{Volume: t.c.id}) }},
 		{"unmapLUN", themeLUNs, when(isMapped, 1, 0), simTurn.unmap},
 		{"mapLUN", themeSnapshots, when(simTurn.hasSnapshots, 0.2, 0), func(t simTurn) {
@@ -163,19 +164,18 @@ func (t simTurn) connect() (*modelSession, bool) {
 	return x, true
 }
 
-func (t simTurn) newWrite(x *modelSession) (send func() error, effect func(modelImage) modelImages) {
-	t.serial++
-	stamp, first, count := t.serial, t.rng.IntN(len(modelImage{})), 1
+func (t simTurn) randomWrite() *modelWrite {
+	first, count := t.rng.IntN(len(modelImage{})), 1
 	if t.chance(0.3) || len(t.c.content) > 2 { // which leaves only garbage in older objects
 		first, count = 0, len(modelImage{})
 	}
-	send = func() error {
-		return x.disk.write(int64(first)*modelBlock, slices.Repeat(stampedBlock(stamp), count), true)
-	}
-	return send, func(image modelImage) modelImages {
-		copy(image[first:], slices.Repeat([]uint32{stamp}, count))
-		return modelImages{image}
-	}
+	return t.planWrite(first, count)
+}
+
+// newWrite returns a write that checks its acknowledgement, and so runs in the test's goroutine.
+func (t simTurn) newWrite(x *modelSession) (send func() error, effect func(modelImage) modelImages) {
+	w := t.randomWrite()
+	return func() error { return t.writeChecked(x, w) }, w.effect
 }
 
 // writeSoon has a host write during the next command, or shortly after it.
@@ -188,15 +188,17 @@ func (t simTurn) writeSoon() (wait func()) {
 	if t.c = t.site.copyOf(x.volume.id); t.c == nil || t.c.unread || x.session.reconnect(t.portalNode(t.site)) != nil {
 		return func() {}
 	}
-	send, effect := t.newWrite(x)
-	t.c.change(false, effect)
+	w := t.randomWrite()
+	t.c.change(false, w.effect)
 	result := make(chan error, 1)
-	time.AfterFunc(t.soon(), func() { result <- send() })
+	time.AfterFunc(t.soon(), func() { result <- t.sendWrite(x, w) })
 	return func() {
 		defer x.session.close()
 		err := <-result
-		t.c.change(err == nil, effect)
-		t.as("write meanwhile").did(err, "by", x.name, t.c.content)
+		t.c.change(err == nil, w.effect)
+		if t.as("write meanwhile").did(err, "by", x.name, t.c.content) {
+			t.checkAcknowledged(w)
+		}
 	}
 }
 

@@ -120,6 +120,25 @@ func (m *Mem) CrashClone(rng *rand.Rand, opts CrashOptions) *Mem {
 	return c
 }
 
+// HoldsDurably reports whether every power failure would leave a file with this block of 4 KiB at
+// an aligned offset. The block must not be all zeros.
+func (m *Mem) HoldsDurably(block []byte) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, n := range m.durable {
+		if n.removed {
+			continue
+		}
+		for _, p := range n.pages {
+			synced := p.old == nil || *p.old == p.data
+			if synced && string(p.data[:]) == string(block) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // Corrupt changes bytes of a file on the medium itself, durable at once, as rot would:
 // each byte from off on is XORed with the byte of mask. The range lies within the file.
 func (m *Mem) Corrupt(name string, off int64, mask []byte) error {

@@ -2,14 +2,20 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
-// Unlinked reports whether an open file of the operating system is known to have lost its last name.
+// Unlinked reports whether an open file is known to have lost its last name.
 func Unlinked(f File) bool {
-	o, ok := f.(*osFile)
-	if !ok {
-		return false
+	switch f := f.(type) {
+	case *osFile:
+		f.mu.RLock()
+		defer f.mu.RUnlock()
+		var stat unix.Stat_t
+		return !f.closed && unix.Fstat(f.fd, &stat) == nil && stat.Nlink == 0
+	case *memFile:
+		f.m.mu.Lock()
+		defer f.m.mu.Unlock()
+		return !f.closed && f.n.removed
+	case *faultyFile:
+		return Unlinked(f.File)
 	}
-	o.mu.RLock()
-	defer o.mu.RUnlock()
-	var stat unix.Stat_t
-	return !o.closed && unix.Fstat(o.fd, &stat) == nil && stat.Nlink == 0
+	return false
 }

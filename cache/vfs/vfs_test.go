@@ -484,3 +484,19 @@ func TestDirect(t *testing.T) {
 		})
 	}
 }
+
+func TestHoldsDurably(t *testing.T) {
+	m, block := NewMem(), bytes.Repeat([]byte{7}, pageSize)
+	after := func(step string, err error, want bool) {
+		t.Helper()
+		if got := m.HoldsDurably(block); err != nil || got != want {
+			t.Fatalf("after %s: %t, %v", step, got, err)
+		}
+	}
+	f, err := m.OpenFile("/a", os.O_RDWR|os.O_CREATE, 0o600)
+	after("the creation", errors.Join(err, m.SyncDir("/")), false)
+	_, err = f.WriteAt(block, pageSize)
+	after("the write", err, false)
+	after("the sync", f.SyncData(), true)
+	after("the removal", m.Remove("/a"), false)
+}

@@ -23,6 +23,10 @@ func (s *State) WantedCopies(v *Volume) int {
 	return min(max(up, 1), DefaultCopies)
 }
 
+// QuorumCopies returns how many in-sync replicas level quorum needs: a majority of the volume's full
+// placement. Volume.Placement itself can lack nodes that are offline, and have some that are leaving.
+func (s *State) QuorumCopies(v *Volume) int { return majority(s.WantedCopies(v)) }
+
 // Settled reports whether a volume is where it shall be: on the nodes of its placement and on no others, all in sync.
 func (s *State) Settled(v *Volume, c *Configuration) bool {
 	return len(c.Replicas) == len(v.Placement) && len(c.InSync) == len(v.Placement) && c.has(v.Placement)

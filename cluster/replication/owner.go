@@ -148,6 +148,26 @@ func (n *Node) held(set []Member) LSN {
 	return all
 }
 
+// Copies returns how many members of the in-sync set the owner can rely on, including itself. Each
+// holds every committed record.
+func (n *Node) Copies() (copies int) {
+	for _, m := range n.cfg.InSync {
+		if p := n.peer(m.Node); m.Node == n.id || p != nil && !n.missing(p) {
+			copies++
+		}
+	}
+	return copies
+}
+
+// missing reports whether a replica has not answered Hello in time, or is not the copy that was
+// admitted. Such a replica stays in the in-sync set while that would be too small without it.
+func (n *Node) missing(p *peer) bool {
+	if !p.streaming {
+		return n.slow(p, n.opt.SlowAfter)
+	}
+	return !slices.Contains(n.cfg.InSync, Member{p.id, p.inc})
+}
+
 // stream sends a replica what the window lets through.
 func (n *Node) stream(p *peer) {
 	log := &n.state.Log
@@ -201,6 +221,7 @@ type Progress struct {
 	Synced    LSN  // as far as is known
 	Streaming bool // it takes records
 	InSync    bool
+	Missing   bool // it does not count for Copies, even if the in-sync set names it
 }
 
 // Progress returns how far the other replicas are; nil unless this node is the owner.
@@ -210,7 +231,7 @@ func (n *Node) Progress() []Progress {
 	}
 	all := make([]Progress, len(n.owner.peers))
 	for i, p := range n.owner.peers {
-		all[i] = Progress{p.id, p.acked, p.streaming, slices.Contains(n.cfg.InSync, Member{p.id, p.inc})}
+		all[i] = Progress{p.id, p.acked, p.streaming, slices.Contains(n.cfg.InSync, Member{p.id, p.inc}), n.missing(&p)}
 	}
 	return all
 }

@@ -68,7 +68,7 @@ type Ready struct {
 	Epoch     Epoch         // in which this node is the owner; 0 if it is not
 	Serving   bool          // Append takes records
 	Fence     LSN           // of an owner: the first record of the epoch
-	Committed LSN           // of an owner: records up to here have reached quorum, and their writers may be told
+	Committed LSN           // of an owner: records up to here are on every in-sync node; see also Node.Copies
 	ReadUntil time.Duration // of an owner: what is committed may be read while the clock of Tick is below this
 	Object    LSN           // of a replica: the owner says that the bucket has all up to here
 	Halted    error         // final: what this node holds contradicts what others hold, and a person has to look. If it is chosen as the owner, it proposes another; else it does nothing any more

@@ -47,7 +47,7 @@ type Replica interface {
 	Standby()
 	// Lapse tells an owner that its lease has run out, or that it has another one.
 	Lapse(lapsed bool)
-	// Committed moves the quorum watermark, InBucket what a replica knows of the bucket; Stored tells what this node knows of it.
+	// Committed moves the commit point, InBucket what a replica knows of the bucket; Stored tells what this node knows of it.
 	Committed(lsn cache.LSN)
 	InBucket(lsn cache.LSN)
 	// When Stored grows, the replica calls Volume.Wake.

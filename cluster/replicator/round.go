@@ -72,7 +72,7 @@ type round struct {
 
 // run looks after the volumes and connections, in one goroutine: ten times in AskAgain, and
 // whenever something has changed. It visits all volumes only when a connection, a slow node or the
-// node's lease has come or gone.
+// node's lease has come or gone, or a node's record has changed.
 func (r *Replicator) run() {
 	beat := time.NewTicker(r.opt.Protocol.AskAgain / 10)
 	defer beat.Stop()
@@ -109,8 +109,8 @@ func (r *Replicator) run() {
 		if slow := r.slowNodes(); !slices.Equal(slow, x.slow) {
 			x.slow, all = slow, true
 		}
-		if len(x.slow) > 0 && before.state != nil && !meta.Same(before.state.Nodes, x.state.Nodes) {
-			all = true // maintenance may have begun or ended
+		if before.state != nil && !meta.Same(before.state.Nodes, x.state.Nodes) {
+			all = true // maintenance may have begun or ended, or a quorum may need more or fewer copies
 		}
 		if all = all || before.state == nil; all || timers || !slices.Equal(before.state.Leases, x.state.Leases) {
 			x.add(r.awake.take()...)

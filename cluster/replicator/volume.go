@@ -46,6 +46,7 @@ type Volume struct {
 	epoch     replication.Epoch // that the replica was told to serve; 0: none
 	committed replication.LSN   // that it was told in this epoch
 	object    replication.LSN   // that it was told
+	copies    copies
 	halted    bool
 	lapsed    bool // the replica was told that the lease has run out
 
@@ -75,6 +76,7 @@ func newVolume(r *Replicator, id uuid.UUID, replica Replica, held cache.Held) *V
 	v := &Volume{r: r, id: id, replica: replica, journal: replica.JournalIncarnation(), askAt: -1}
 	v.stream = streamOf(id, r.opt.Streams)
 	v.left.L = &v.mu
+	v.copies.counter, _ = replica.(copyCounter)
 	if s := stateOf(&held); s.Incarnation != (replication.Incarnation{}) {
 		v.begin(s)
 	}
@@ -329,6 +331,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 	if x.state != nil {
 		v.learn(x.state)
 	}
+	v.failIfDeleted()
 	v.sendQueries()
 	if v.epoch != 0 {
 		v.node.Stored(replication.LSN(v.replica.Stored()))
@@ -464,6 +467,7 @@ func (v *Volume) learn(s *meta.State) {
 	if c == nil || d == nil {
 		return // it was deleted
 	}
+	v.copies.need = s.QuorumCopies(d)
 	if !slices.Equal(d.Placement, v.places) {
 		v.places = d.Placement
 		v.node.Place(nodes(d.Placement))
@@ -625,6 +629,7 @@ func (v *Volume) stand(r *replication.Ready) {
 	serves := replication.Epoch(0)
 	if r.Serving {
 		serves = r.Epoch
+		v.countCopies()
 	}
 	if serves != v.epoch {
 		v.serving.Store(uint64(serves))

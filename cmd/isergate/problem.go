@@ -135,6 +135,20 @@ func printSurvival(w io.Writer, v api.Volume) {
 	}
 }
 
+// warnOfUnmetPolicy reports the new volumes that did not meet their policy in time, in one line.
+func (c *cli) warnOfUnmetPolicy(volumes ...api.Volume) {
+	var names []string
+	var reason string
+	for _, v := range volumes {
+		if !v.ContractMet && v.Reason != "" {
+			names, reason = append(names, v.Name), v.Reason
+		}
+	}
+	if len(names) > 0 {
+		c.warn("the policy of %s is not met yet, so on-unmet applies to writes: %s: see \"isergate status\"", list(names), reason)
+	}
+}
+
 // warnOfFewCopies corrects what a new volume's policy seems to promise. It counts nodes, because the
 // volume's last replica joins a few seconds later.
 func (c *cli) warnOfFewCopies(ctx context.Context, node *api.Client, v api.Volume) {

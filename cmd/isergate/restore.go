@@ -107,11 +107,14 @@ func (c *cli) warnOfLoss(restored api.Restored) {
 // warnOfPolicies prints each distinct warning once, so that hundreds of them do not hide an error.
 func (c *cli) warnOfPolicies(all []api.Restored) {
 	volumes := map[string][]string{}
+	var restored []api.Volume
 	for _, r := range all {
+		restored = append(restored, r.Volume)
 		if r.PolicyWarning != "" {
 			volumes[r.PolicyWarning] = append(volumes[r.PolicyWarning], r.Volume.Name)
 		}
 	}
+	c.warnOfUnmetPolicy(restored...)
 	for _, warning := range slices.Sorted(maps.Keys(volumes)) {
 		if names := volumes[warning]; len(names) == 1 {
 			c.warn("%s: change it with \"isergate volume set %s\"", warning, names[0])

@@ -55,3 +55,12 @@ isergate: warning: weaker: change it with "isergate volume set" for these 2 volu
 		t.Error(out.String())
 	}
 }
+
+func TestUnmetPolicyOfANewVolumeIsAWarning(t *testing.T) {
+	var out strings.Builder
+	unmet, met := api.Volume{Name: "a", Reason: "too few replicas"}, api.Volume{Name: "b", ContractMet: true}
+	(&cli{stderr: &out}).warnOfPolicies([]api.Restored{{Volume: unmet}, {Volume: met}})
+	if want := "the policy of a is not met yet, so on-unmet applies to writes: too few replicas"; !strings.Contains(out.String(), want) {
+		t.Error(out.String())
+	}
+}

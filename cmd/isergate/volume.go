@@ -80,6 +80,7 @@ func (c *cli) volumeCreate() *cobra.Command {
 
 // printNewVolume says how a volume came about, and what its host needs, if it has one.
 func (c *cli) printNewVolume(ctx context.Context, node *api.Client, v api.Volume, how string, attached *api.Attachment) error {
+	c.warnOfUnmetPolicy(v)
 	c.warnOfFewCopies(ctx, node, v)
 	if v.BucketDownSince != nil {
 		c.warn("bucket unreachable for volume %s; writes stay in this node's journal until it is reachable: see \"isergate status\"", v.Name)

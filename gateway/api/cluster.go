@@ -91,7 +91,7 @@ const (
 type Unfit struct {
 	Cause  string `json:"cause"` // links, bucket, key, speed or disk
 	Reason string `json:"reason"`
-	Name   string `json:"name,omitempty"` // the bucket's URL, or the key's ID
+	Name   string `json:"name,omitempty"` // the bucket's URL, the key's ID, or "journal"
 }
 
 // JoinCluster is a request.

@@ -22,7 +22,9 @@ func (n needs) Suspects() (all []cluster.Need) {
 	for key := range n.lockedByKey() {
 		all = append(all, cluster.Need{Cause: cluster.CauseKey, Name: key})
 	}
-	if n.checkDisks() != nil {
+	if n.checkJournal() != nil {
+		all = append(all, cluster.Need{Cause: cluster.CauseDisk, Name: cluster.NeedJournal})
+	} else if n.checkDisks() != nil {
 		all = append(all, cluster.Need{Cause: cluster.CauseDisk})
 	}
 	return all
@@ -36,6 +38,10 @@ func (n needs) Check(ctx context.Context, need cluster.Need) error {
 	case cluster.CauseKey:
 		return n.checkKey(need.Name)
 	case cluster.CauseDisk:
+		n.opt.Engine.CheckJournalFiles() // whatever deleted a peer's files may have run here too
+		if need.Name == cluster.NeedJournal {
+			return n.checkJournal()
+		}
 		return n.checkDisks()
 	}
 	return fmt.Errorf("unknown cause %q", need.Cause)
@@ -77,17 +83,28 @@ func (n needs) checkKey(id string) error {
 	return nil
 }
 
-func (n needs) checkDisks() error {
+func (n needs) checkJournal() error {
 	if err := n.opt.Engine.JournalErr(); err != nil {
 		return fmt.Errorf("its journal has failed: %w", err)
 	}
-	for _, f := range n.opt.Events.Faults() {
-		switch f.Type {
-		case "read_cache_media_failed":
-			return errors.New("the disk of its read cache has failed")
-		case "journal_file_deleted":
-			return errors.New("a file of its journal was deleted")
-		}
+	if n.hasFault("journal_file_deleted") {
+		return errors.New("a file of its journal was deleted")
 	}
 	return nil
+}
+
+func (n needs) checkDisks() error {
+	if n.hasFault("read_cache_media_failed") {
+		return errors.New("the disk of its read cache has failed")
+	}
+	return n.checkJournal()
+}
+
+func (n needs) hasFault(event string) bool {
+	for _, f := range n.opt.Events.Faults() {
+		if f.Type == event {
+			return true
+		}
+	}
+	return false
 }

@@ -206,10 +206,6 @@ func (r *replica) Describe(out *api.Volume) {
 	if s.IsWitness(c.Owner) {
 		out.ContractMet, out.Reason = false, "a witness holds the newest writes: hosts wait until another node has caught up"
 	}
-	have, wanted := len(c.InSync), copiesWanted(s, d)
-	if c.Owner == self && d.Policy.Effective(d.WriteThrough).Flush >= cache.Quorum && have < wanted/2+1 {
-		out.ContractMet, out.Reason = false, fmt.Sprintf("%d of %d replicas are in sync: dirty data does not survive the loss of this node", have, wanted)
-	}
 	var progress []replication.Progress
 	if stream := r.stream.Load(); stream != nil {
 		progress = stream.Progress()
@@ -219,11 +215,14 @@ func (r *replica) Describe(out *api.Volume) {
 		x := api.Replica{Node: node.String(), InSync: inSync(c, node) && (node == self || leased && online(s, node))}
 		for _, p := range progress {
 			if uuid.UUID(p.Node) == node {
-				x.LSN = uint64(p.Synced)
+				x.LSN, x.InSync = uint64(p.Synced), x.InSync && !p.Missing
 			}
 		}
 		if node == self {
 			x.LSN = out.Watermarks.Local.LSN
+			if g := r.gate.Load(); g != nil && g.JournalDeleted() {
+				x.InSync = false
+			}
 		}
 		out.Replicas = append(out.Replicas, x)
 	}

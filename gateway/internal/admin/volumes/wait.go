@@ -62,7 +62,9 @@ func (a *Service) WaitVolume(ctx context.Context, name string, r api.WaitVolume)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		d := v.Describe(&state)
 		why := ""
-		if limited := a.limited(); d.LastObjectError != "" {
+		if limited := a.limited(); level == cache.Quorum && !d.ContractMet {
+			why = ": " + d.Reason
+		} else if d.LastObjectError != "" {
 			why = ": " + d.LastObjectError
 		} else if limited != "" && level == cache.Object {
 			why = ": " + limited
