@@ -10,6 +10,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -80,7 +81,7 @@ func (b *s3Bucket) SetLock(ctx context.Context, key string, l Lock) error {
 	_, err = b.client.PutObjectRetention(ctx, &s3.PutObjectRetentionInput{
 		Bucket: &b.loc.Bucket, Key: aws.String(b.root + key),
 		Retention: &types.ObjectLockRetention{Mode: types.ObjectLockRetentionMode(l.Mode), RetainUntilDate: aws.Time(l.Until.UTC())},
-	})
+	}, s3.WithAPIOptions(smithyhttp.AddContentChecksumMiddleware)) // MinIO before 2025 requires Content-MD5
 	if err != nil {
 		return b.lockError(ctx, opSetLock, key, err)
 	}

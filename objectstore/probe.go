@@ -2,11 +2,15 @@ package objectstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 )
 
@@ -43,7 +47,7 @@ type Capabilities struct {
 	Clock          time.Duration // the store's clock minus ours, roughly
 }
 
-// Probe finds out what the store behind b does, with two small objects under
+// Probe finds out what the store behind b does, with three small objects under
 // probe/<random>/ that it removes. b should be unwrapped or wrapped by WithRetry, and not
 // opened with Options.SingleWriter, which hides what the store does.
 //
@@ -59,7 +63,8 @@ func Probe(ctx context.Context, b Bucket) (Capabilities, error) {
 	p := prober{b: b, prefix: "probe/" + hex.EncodeToString(random[:]) + "/"}
 	p.first = append([]byte("isergate probe, first writer "), random[:]...)
 	p.second = append([]byte("isergate probe, other writer "), random[:]...)
-	keys := []string{p.prefix + "a", p.prefix + "b"}
+	// The keys are written in this order, so that a listing by date is wrong in either direction.
+	keys := []string{p.prefix + probeMiddle, p.prefix + probeLast, p.prefix + probeFirst}
 
 	err := p.run(ctx, keys)
 	// What an unknown outcome may have left is removed too, unless the store has just shown that it does not answer.
@@ -80,6 +85,13 @@ func Probe(ctx context.Context, b Bucket) (Capabilities, error) {
 	return p.caps, nil
 }
 
+// The probe's objects, in byte order. Like those of a volume's log, they are in several directories.
+const (
+	probeFirst  = "a/1"
+	probeMiddle = "a/3.1"
+	probeLast   = "c/1"
+)
+
 type prober struct {
 	b             Bucket
 	prefix        string
@@ -95,8 +107,10 @@ func (p *prober) run(ctx context.Context, keys []string) error {
 	if p.caps.ConditionalPut == ConditionalUnsupported {
 		return putErr // nothing could be written: nothing more to try
 	}
-	if err := ignoreExists(p.b.PutIfAbsent(ctx, keys[1], p.second)); err != nil {
-		return err
+	for _, key := range keys[1:] {
+		if err := ignoreExists(p.b.PutIfAbsent(ctx, key, p.second)); err != nil {
+			return err
+		}
 	}
 	for _, step := range []func(context.Context, []string) error{p.ranges, p.list, p.clock} {
 		if err := thrice(func() error { return step(ctx, keys) }); err != nil {
@@ -175,34 +189,55 @@ func (p *prober) ranges(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// list pages through the two objects.
-func (p *prober) list(ctx context.Context, keys []string) error {
-	check := func(startAfter string, max int, want ...string) error {
-		page, err := p.b.List(ctx, p.prefix, startAfter, max)
-		if err != nil {
-			return err
-		}
-		var got []string
-		for _, info := range page {
-			got = append(got, info.Key)
-		}
-		if fmt.Sprint(got) != fmt.Sprint(want) {
-			return fmt.Errorf("%w: a listing from %q returned %q instead of %q", ErrUnsupported, startAfter, got, want)
-		}
-		return nil
+// probeListing is a request and its right answer, relative to the probe's prefix.
+type probeListing struct {
+	prefix, after string
+	limit         int
+	want          []string
+}
+
+// probeListings has every shape of listing that a restore uses.
+var probeListings = []probeListing{
+	{"", "", 10, []string{probeFirst, probeMiddle, probeLast}},
+	{"a/", "", 1, []string{probeFirst}},               // whether a directory has objects
+	{"", probeFirst, 1, []string{probeMiddle}},        // the next page
+	{"", probeLast, 10, nil},                          // the end of a log
+	{"", "a/2", 10, []string{probeMiddle, probeLast}}, // after an object that has been collected
+	{"", "a0", 1, []string{probeLast}},                // past a directory: the next volume or epoch
+	{"", "c/", 10, []string{probeLast}},               // from the beginning of an epoch
+	{"a/3.", "", 10, []string{probeMiddle}},           // the thinned versions of an object
+}
+
+// list checks probeListings, all at once because a start waits for the probe.
+func (p *prober) list(ctx context.Context, _ []string) error {
+	errs := make([]error, len(probeListings))
+	var all sync.WaitGroup
+	for i, l := range probeListings {
+		all.Go(func() { errs[i] = p.checkListing(ctx, l) })
 	}
-	err := check("", 10, keys[0], keys[1])
-	if err == nil {
-		err = check("", 1, keys[0])
-	}
-	if err == nil {
-		err = check(keys[0], 10, keys[1])
-	}
-	if err == nil {
-		err = check(keys[1], 10)
-	}
+	all.Wait()
+	err := cmp.Or(errs...)
 	p.caps.OrderedList = err == nil
 	return err
+}
+
+func (p *prober) checkListing(ctx context.Context, l probeListing) error {
+	prefix, after := p.prefix+l.prefix, ""
+	if l.after != "" {
+		after = p.prefix + l.after
+	}
+	page, err := p.b.List(ctx, prefix, after, l.limit)
+	if err != nil {
+		return err
+	}
+	var got []string
+	for _, info := range page {
+		got = append(got, strings.TrimPrefix(info.Key, p.prefix))
+	}
+	if !slices.Equal(got, l.want) {
+		return fmt.Errorf("%w: a listing of %q after %q returned %q instead of %q", ErrUnsupported, prefix, l.after, got, l.want)
+	}
+	return nil
 }
 
 // clock compares the store's time of writing with ours.

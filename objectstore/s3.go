@@ -415,11 +415,19 @@ func (b *s3Bucket) List(ctx context.Context, prefix, startAfter string, max int)
 	}
 	var out []Info
 	last := startAfter
+	spare := 0 // 1 once a page has begun with its start, as those of SeaweedFS do in a versioned bucket
 	for len(out) < max {
-		in.MaxKeys = aws.Int32(int32(max - len(out)))
+		in.MaxKeys = aws.Int32(int32(min(max-len(out)+spare, MaxListPage)))
 		page, err := b.client.ListObjectsV2(ctx, in)
 		if err != nil {
 			return nil, b.s3Error(ctx, OpList, prefix, err)
+		}
+		mayRepeat := spare > 0 || in.StartAfter != nil && last == startAfter
+		if mayRepeat && len(page.Contents) > 0 && aws.ToString(page.Contents[0].Key) == b.root+last {
+			if spare > 0 && len(page.Contents) == 1 && aws.ToBool(page.IsTruncated) {
+				return nil, fail(OpList, prefix, ErrUnsupported, errors.New("the store's listing does not advance"))
+			}
+			page.Contents, spare = page.Contents[1:], 1
 		}
 		for _, o := range page.Contents {
 			key, ok := strings.CutPrefix(aws.ToString(o.Key), b.root)

@@ -1,7 +1,10 @@
 package objectstore_test
 
 import (
+	"cmp"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -67,6 +70,52 @@ func TestS3ListOmitsStartBeforePrefix(t *testing.T) {
 		if _, err := b.List(t.Context(), "b", after, 1); err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+func TestS3ListSkipsARepeatedStart(t *testing.T) {
+	// Each page of this store begins with its start, and has at most pageSize keys.
+	list := func(pageSize int, after string, limit int) (keys string, _ error) {
+		page, err := fake(t, func(w http.ResponseWriter, r *http.Request) {
+			const all = "abcde"
+			q := r.URL.Query()
+			start := cmp.Or(q.Get("continuation-token"), strings.TrimPrefix(q.Get("start-after"), "pre/"))
+			rest := all[strings.Index(all, start):]
+			n, _ := strconv.Atoi(q.Get("max-keys"))
+			n = min(n, pageSize, len(rest))
+			fmt.Fprintf(w, "<ListBucketResult><IsTruncated>%t</IsTruncated><NextContinuationToken>%c</NextContinuationToken>", n < len(rest), rest[n-1])
+			for _, key := range rest[:n] {
+				fmt.Fprintf(w, "<Contents><Key>pre/%c</Key></Contents>", key)
+			}
+			fmt.Fprint(w, "</ListBucketResult>")
+		}).List(t.Context(), "", after, limit)
+		for _, o := range page {
+			keys += o.Key
+		}
+		return keys, err
+	}
+	for _, c := range []struct {
+		after, want string
+		limit       int
+	}{{"a", "bcde", 9}, {"a", "b", 1}, {"a", "bcd", 3}, {"e", "", 1}} {
+		if got, err := list(2, c.after, c.limit); err != nil || got != c.want {
+			t.Errorf("%+v: got %q, %v", c, got, err)
+		}
+	}
+	if _, err := list(1, "a", 1); !errors.Is(err, objectstore.ErrUnsupported) {
+		t.Errorf("a listing that never advances: %v", err)
+	}
+}
+
+func TestS3SetLockSendsContentMD5(t *testing.T) {
+	locker, _ := objectstore.LockerOf(fake(t, func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if sum := md5.Sum(body); len(body) == 0 || r.Header.Get("Content-MD5") != base64.StdEncoding.EncodeToString(sum[:]) {
+			xmlError(w, http.StatusBadRequest, "MissingContentMD5")
+		}
+	}))
+	if err := locker.SetLock(t.Context(), "a", objectstore.Lock{Mode: "COMPLIANCE", Until: time.Now()}); err != nil {
+		t.Error(err)
 	}
 }
 
