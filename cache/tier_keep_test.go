@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
 )
 
 // keepRig is a tierRig at format level 5, with a journal of 8 MiB, that counts disk operations.
@@ -448,4 +450,37 @@ func TestReplicaKeepsOnlyTheOwnersRecords(t *testing.T) {
 			})
 		})
 	}
+}
+
+// One upload hangs while later ones succeed, so the next epoch uploads them again under another version.
+func TestRepeatedUploadLeavesNoUnusableData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var warnings bytes.Buffer
+		r := newKeepRig(t, 2<<20, func(o *Options) {
+			o.Logger = slog.New(slog.NewTextHandler(&warnings, &slog.HandlerOptions{Level: slog.LevelWarn}))
+			o.MaxObjectBytes, o.MaxObjectAge = 256<<10, time.Hour // the last write stays dirty
+		})
+		store := faulty.Wrap(r.bucket.Bucket)
+		r.bucket.Bucket = store
+		r.upload(0, 4096)
+		store.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: r.logKey(r.v.Uploaded().Position.Seq), Action: faulty.Hang})
+		r.write(0, 1<<20)
+		_, err := r.v.CreateSnapshot(t.Context(), "s", SnapshotOptions{})
+		succeed(t, err)
+		want := slices.Clone(r.image)
+		time.Sleep(2 * time.Second)
+		r.write(512<<10, 128<<10)
+		killed := r.w.crash(r.rng)
+		killed.disk = r.w.disk
+		r.restart(killed)
+		_, err = r.v.WaitSnapshot(t.Context(), "s")
+		succeed(t, err)
+		reader, err := r.e.OpenSnapshot(t.Context(), r.config(1, 0).Bucket, r.v.id, "s")
+		succeed(t, err)
+		defer reader.Close()
+		r.wantContent(reader.Volume(), want)
+		if synctest.Wait(); strings.Contains(warnings.String(), "unusable") {
+			t.Error(warnings.String())
+		}
+	})
 }

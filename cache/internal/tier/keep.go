@@ -67,6 +67,7 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 		for _, d := range dirty {
 			switch {
 			case d.LSN != x.LSN:
+				t.forgetEarlierUpload(x.Part(d.Start, d.Sectors))
 			case index.Add(t.env.ID, d, t.versionOf(&x)):
 				t.disk.Outdate(d.Start, d.Sectors)
 			default:
@@ -77,6 +78,16 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	}
 	t.Refill() // the volume may have been pinned meanwhile
 	return rest
+}
+
+// forgetEarlierUpload removes an overwritten part of a write from the index. An earlier epoch may have
+// uploaded that write beyond a gap, and sealed it with a version that is no longer valid.
+func (t *Tier) forgetEarlierUpload(x extent.Extent) {
+	for _, kept := range t.node.pool.Lookup(t.env.ID, x.Start, x.Sectors, nil) {
+		if kept.LSN == x.LSN {
+			t.node.pool.Remove(t.env.ID, kept)
+		}
+	}
 }
 
 // inPool reports whether the index lists a part. Data moves from the pool to the disk, so a
