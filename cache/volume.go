@@ -324,24 +324,7 @@ func (v *Volume) Wait(ctx context.Context, level Level) error {
 // Retire takes no command any more, those that are under way included, and returns when everything that was written is at `object`. If it does not get there, or undo is called, the volume is served as
 // before. It must not be called twice at a time.
 func (v *Volume) Retire(ctx context.Context) (undo func(), err error) {
-	o := &work.Outage{State: work.Opening, Err: ErrClosed}
-	v.mu.Lock() // what comes later to submit finds out
-	served := v.down.CompareAndSwap(nil, o)
-	v.offices.Add(1) // and so does what a Replicator gives its place
-	last := v.next
-	v.mu.Unlock()
-	if !served {
-		return func() {}, v.Wait(ctx, Object)
-	}
-	undo = func() { v.down.CompareAndSwap(o, nil) }
-	err = v.destage.Shortage.Interrupt(ctx, func(ctx context.Context) error { return v.awaitRestorable(ctx, v.lastWrite(last)) })
-	if err == nil {
-		err = v.RepairKey(ctx)
-	}
-	if err != nil {
-		undo()
-	}
-	return undo, err
+	return v.quiesce(ctx, v.awaitRestorable)
 }
 
 // hurry has lsn synced now, if it was acknowledged from memory and waits for others in the journal.

@@ -153,9 +153,11 @@ func (v *Volume) checkBeforePass(ctx context.Context, engine *cache.Volume, resu
 
 // checkUnwritten compares the volume's map with that of the last pass.
 func (v *Volume) checkUnwritten(ctx context.Context, engine *cache.Volume, last cache.Snapshot) error {
-	if err := endCommands(ctx, engine); err != nil {
+	resume, err := engine.Retire(ctx) // it also refuses a damaged volume, whose lost blocks a pass would skip
+	if err != nil {
 		return err
 	}
+	resume()
 	name := "import:" + uuid.NewString()
 	return v.withTemporary(name, func() error {
 		now, err := engine.CreateSnapshot(ctx, name, cache.SnapshotOptions{Schedule: temporarySchedule})

@@ -59,7 +59,7 @@ func (v *Volume) markRevert(s *catalog.State, mark uuid.UUID) error {
 }
 
 func (v *Volume) replaceContent(ctx context.Context, engine *cache.Volume, to cache.Snapshot) (Reverted, error) {
-	if err := endCommands(ctx, engine); err != nil {
+	if err := engine.EndCommands(ctx); err != nil {
 		return Reverted{}, err
 	}
 	undo, err := engine.CreateSnapshot(ctx, undoName(engine, undoTag(to)), cache.SnapshotOptions{})

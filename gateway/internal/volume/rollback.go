@@ -25,7 +25,7 @@ type rollback struct {
 // has happened entirely or not at all.
 func (v *Volume) Rollback(ctx context.Context, to cache.Snapshot) error {
 	return v.whileMarked(ctx, v.markRollback, func(ctx context.Context, engine *cache.Volume) error {
-		if err := endCommands(ctx, engine); err != nil {
+		if err := engine.EndCommands(ctx); err != nil {
 			return err
 		}
 		if err := v.keepContent(ctx); err != nil {
@@ -80,15 +80,6 @@ func (v *Volume) markRollback(s *catalog.State, mark uuid.UUID) error {
 	}
 	entry.Rollback, entry.Reverting = mark, false
 	return cmp.Or(rules.Allow(entry, rules.RollBack), checkUnmapped(s, entry))
-}
-
-// endCommands waits for the commands that began before the mark.
-func endCommands(ctx context.Context, engine *cache.Volume) error {
-	resume, err := engine.Retire(ctx)
-	if err == nil {
-		resume()
-	}
-	return err
 }
 
 // checkRollback cancels an attempt whose mark another owner has cleared. The reconciler calls it
