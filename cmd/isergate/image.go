@@ -28,7 +28,7 @@ and dynamic VHD images need qemu-img and qemu-nbd, and xz files need xz.
 
 The image is read on this machine, and its holes are skipped. If it has a GPT, that sets the block
 size. The command returns when the whole volume is in the bucket. If it fails or is interrupted, the
-gateway deletes the unfinished volume.
+gateway deletes the unfinished volume. A file of "volume export" is compared with its checksum.
 
 With --update, an interrupted import is kept. Repeating the command resumes it, or updates the volume
 from the same source, and sends only the blocks that differ. The first pass needs --update too. An
@@ -42,6 +42,7 @@ update refuses a volume that is mapped, or that hosts have written since the las
 	cmd.Flags().StringVar(&options.Format, "format", "", "raw, qcow2, vmdk, vhd, vhdx or vdi; raw imports the bytes unchanged and unchecked (default: detected)")
 	cmd.Flags().BoolVar(&options.FollowBacking, "follow-backing", false, "read the backing files and VMDK extents that a trusted image names")
 	cmd.Flags().BoolVar(&options.AllowInUse, "allow-in-use", false, "read an image that another program is writing; the volume may be inconsistent")
+	cmd.Flags().BoolVar(&options.AllowModified, "allow-modified", false, "import a file of \"volume export\" even if it has changed since")
 	cmd.Flags().StringVar(&options.Disk, "disk", "", "`NAME` of the disk in an archive that holds several")
 	update := cmd.Flags().Bool("update", false, "import in passes: create the volume, resume its import, or send it what has changed")
 	newSource := cmd.Flags().Bool("new-source", false, "with --update, accept a source whose host, path or disk identifier has changed, or that has shrunk")
@@ -116,7 +117,22 @@ func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o 
 	if answer := (*api.Error)(nil); err != nil && !errors.As(err, &answer) && !api.Unreachable(err) {
 		c.warn(`the import was interrupted: "isergate volume list" shows whether %s is complete or has been removed`, r.Name)
 	}
+	if err == nil {
+		c.reportVerification(image.Verification())
+	}
 	return v, err
+}
+
+// reportVerification says whether an imported export was intact.
+func (c *cli) reportVerification(v diskimage.Verification) {
+	for _, warning := range v.Warnings {
+		c.warn("%s", warning)
+	}
+	if v.Verified {
+		c.note("the disk matches the checksum recorded for %.200q", v.Export)
+	} else if v.Export != "" && len(v.Warnings) == 0 {
+		c.note("the export of %.200q has no checksum, so its content was not verified", v.Export)
+	}
 }
 
 func (c *cli) loadImage(ctx context.Context, path, volume string, o diskimage.LoadOptions) (_ *diskimage.File, err error) {

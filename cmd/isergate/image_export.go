@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -12,6 +13,8 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/diskimage"
 )
+
+const finishingQcow2 = "computing the checksum and syncing the file"
 
 // exportFlags choose between a raw, a full qcow2 and an incremental export.
 type exportFlags struct{ format, since, backing string }
@@ -72,7 +75,7 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 	}
 	if f.format == diskimage.Qcow2 {
 		return node.ExportPieces(ctx, exact, func(p diskimage.Pieces) error {
-			report, stop := c.imageMeter("export "+name, "syncing the file", p.Size)
+			report, stop := c.imageMeter("export "+name, finishingQcow2, p.Size)
 			defer stop()
 			return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteQcow2(ctx, path, origin)
 		})
@@ -85,7 +88,11 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 			return nil // it is unknown which snapshot had the name
 		}
 	}
-	_ = diskimage.RecordOrigin(path, origin) // without it, an incremental export needs --backing
+	stop := c.progress(func() string { return "export " + name + ": computing the checksum" })
+	err := diskimage.RecordExport(ctx, path, origin) // without it, an incremental export needs --backing
+	if stop(); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+		c.warn("the image is complete, but its checksum was not recorded: %v", err)
+	}
 	return nil
 }
 
@@ -111,7 +118,7 @@ func (c *cli) exportSince(ctx context.Context, node *api.Client, name, path stri
 	if err := api.CheckSince(s, since); err != nil {
 		return err
 	}
-	backing, err := c.earlierExport(path, f.backing, since)
+	backing, err := c.earlierExport(ctx, path, f.backing, since)
 	if err != nil {
 		return err
 	}
@@ -126,7 +133,7 @@ func (c *cli) exportSince(ctx context.Context, node *api.Client, name, path stri
 		if v, err := node.Volume(ctx, volume); err == nil {
 			c.announce(ctx, node, v.Bucket, "about", changes.DataBytes)
 		}
-		report, stop := c.imageMeter("export "+name, "syncing the file", changes.DataBytes)
+		report, stop := c.imageMeter("export "+name, finishingQcow2, changes.DataBytes)
 		defer stop()
 		return changes.WithProgress(func(done int64) { report(done, changes.DataBytes) }).WriteQcow2(ctx, backing, exportOrigin(s))
 	})
@@ -138,7 +145,7 @@ func (c *cli) exportSince(ctx context.Context, node *api.Client, name, path stri
 
 // earlierExport checks the export of a snapshot as the backing file of a new image. An empty file is
 // looked for next to that image.
-func (c *cli) earlierExport(image, file string, s api.Snapshot) (_ *diskimage.Backing, err error) {
+func (c *cli) earlierExport(ctx context.Context, image, file string, s api.Snapshot) (_ *diskimage.Backing, err error) {
 	name := exportOrigin(s).Name
 	if file == "" {
 		if file, err = diskimage.FindExport(image, s.UUID); err != nil {
@@ -148,11 +155,24 @@ func (c *cli) earlierExport(image, file string, s api.Snapshot) (_ *diskimage.Ba
 		}
 	}
 	backing, err := diskimage.CheckBacking(image, file, s.UUID, s.SizeBytes)
+	if err == nil {
+		err = c.verifyBacking(ctx, backing, s)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the earlier export of %s: %w", name, imageError(file, err))
 	}
+	return backing, nil
+}
+
+func (c *cli) verifyBacking(ctx context.Context, backing *diskimage.Backing, s api.Snapshot) error {
 	for _, warning := range backing.Warnings {
 		c.warn("%s", warning)
 	}
-	return backing, nil
+	if !backing.NeedsReading() {
+		return nil
+	}
+	c.note("reading the earlier files, because they have no checksum yet, or have been merged, copied or written")
+	report, stop := c.imageMeter("verify "+exportOrigin(s).Name, "comparing the checksum", s.SizeBytes)
+	defer stop()
+	return backing.Verify(ctx, func(off int64) { report(off, s.SizeBytes) })
 }

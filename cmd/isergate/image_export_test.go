@@ -106,3 +106,36 @@ func withoutSince(t *testing.T, gateway string) string {
 	t.Cleanup(func() { _ = server.Close() })
 	return gateway + "2"
 }
+
+func TestModifiedBackupIsNotRestored(t *testing.T) {
+	t.Parallel()
+	s, dir := startShell(t), t.TempDir()
+	in := func(line string) string { return strings.ReplaceAll(line, "./", dir+"/") }
+	write := func(name string, content []byte) {
+		if err := os.WriteFile(in(name), content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("./disk", bytes.Repeat([]byte("disk"), 1<<19))
+	for _, line := range []string{
+		"volume import ./disk db --format raw", "snapshot create db mon", "snapshot create db tue", "snapshot create db wed",
+		"volume export db@mon ./mon --format qcow2", "volume export db@tue ./tue --since mon",
+	} {
+		s.ok(in(line))
+	}
+	intact, _ := os.ReadFile(in("./mon"))
+	write("./mon", bytes.Replace(intact, []byte("diskdisk"), []byte("modified"), 1))
+	for _, line := range []string{"import ./tue once --follow-backing", "import ./tue passes --follow-backing --update", "export db@wed ./wed --since tue"} {
+		s.exits(exitUsage, in("volume "+line), "does not match the checksum")
+	}
+	s.exits(exitFailed, "volume export once -", "once")
+	s.exits(exitFailed, "volume export passes -", "import")
+	s.ok(in("volume import ./tue salvaged --follow-backing --allow-modified"), "warning: the disk does not match")
+
+	write("./mon", intact)
+	s.ok(in("volume export db@wed ./wed --since tue"), "reading the earlier files")
+	s.ok(in("volume import ./tue passes --follow-backing --update"), "matches the checksum")
+	if s.ok("volume export passes -") != strings.Repeat("disk", 1<<19) {
+		t.Error("the resumed import has kept modified data")
+	}
+}

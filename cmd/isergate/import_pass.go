@@ -54,6 +54,7 @@ func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o d
 		c.warn("volume %s cannot be used until a pass has finished: repeat the command to resume", r.Name)
 		return none, err
 	}
+	c.reportVerification(image.Verification())
 	c.note("read %s and sent %s", size(disk.Size()), size(sent.Load()))
 	if o.AllowInUse {
 		c.warn("the source may have changed while it was read: stop the guest, and repeat the command without --allow-in-use")

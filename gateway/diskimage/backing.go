@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -21,6 +20,10 @@ type Backing struct {
 	overlay      string // the path of the new file
 	name, format string // as the overlay states them
 	snapshot     string
+
+	export   exportInfo  // of the first file
+	files    []chainFile // the earlier export, and then its backing files
+	checksum *checksum   // of their disk; nil until it can be relied on
 }
 
 // FindExport returns the file next to overlay that is an export of the snapshot with a UUID. It
@@ -85,6 +88,7 @@ func inspectFile(path, format string) (exportInfo, fs.FileInfo, error) {
 // CheckBacking prepares an overlay of the file at path, which must be an export of the snapshot with
 // the given UUID and size. It reads only headers. It fails if the file is known to hold something
 // else, if its chain is broken, or if the overlay would replace a file of that chain.
+// Backing.Verify checks the content.
 func CheckBacking(overlay, path, snapshot string, size int64) (*Backing, error) {
 	e, info, err := inspectFile(path, "")
 	if e.origin == nil && info != nil && info.Size() == size { // a raw disk may begin like any other format
@@ -93,7 +97,7 @@ func CheckBacking(overlay, path, snapshot string, size int64) (*Backing, error) 
 	if err == nil {
 		err = e.checkOrigin(snapshot)
 	}
-	b := &Backing{overlay: overlay, format: e.format, snapshot: snapshot}
+	b := &Backing{overlay: overlay, format: e.format, snapshot: snapshot, export: e}
 	switch {
 	case err != nil:
 		return nil, err
@@ -120,19 +124,19 @@ func (b *Backing) warnf(format string, args ...any) {
 // checkChain checks the files below the one at path, which e and info describe.
 func (b *Backing) checkChain(path string, e exportInfo, info fs.FileInfo) error {
 	replaced, _ := os.Stat(b.overlay) // usually there is none
-	var seen []fs.FileInfo
-	for {
+	var modified string
+	for seen := (fileSet{}); ; {
 		if os.SameFile(info, replaced) {
 			return invalidf("the new image would replace %q, which it needs as a backing file: choose another name", path)
-		} else if slices.ContainsFunc(seen, func(s fs.FileInfo) bool { return os.SameFile(s, info) }) {
-			return invalidf("its backing files form a loop")
+		} else if !seen.add(info) {
+			return errLoop
 		}
-		seen = append(seen, info)
+		b.files = append(b.files, chainFile{path, e.format, info})
 		next := e.backing
 		if next.name == "" {
 			break
 		}
-		path = pathFrom(path, next.name)
+		path = nextInChain(path, next.name)
 		var err error
 		if e, info, err = inspectFile(path, next.format); err == nil {
 			err = e.checkOrigin(next.snapshot)
@@ -140,11 +144,17 @@ func (b *Backing) checkChain(path string, e exportInfo, info fs.FileInfo) error 
 		if err != nil {
 			return fmt.Errorf("its backing file %q: %w; put that file back, or start a new chain with a full export", path, err)
 		} else if e.modified {
-			b.warnf("the backing file %q has been modified since its export, so the chain may be invalid", path)
+			modified = path
 		}
 	}
-	if len(seen) > maxBackingFiles {
-		b.warnf(`the new image has %d backing files, and "isergate volume import" reads at most %d: shorten the chain with "qemu-img rebase"`, len(seen), maxBackingFiles)
+	switch top := b.export; {
+	case top.checksum != nil && !top.touched && top.backingFiles == fingerprint(b.files[1:]):
+		b.checksum = top.checksum
+	case modified == "":
+	case top.checksum == nil:
+		return invalidf("its backing file %q has been modified since its export: put an intact copy back, or start a new chain with a full export", modified)
+	default: // Verify decides
+		b.warnf("the backing file %q has been modified since its export, so the chain may be invalid", modified)
 	}
 	return nil
 }
@@ -157,6 +167,16 @@ func pathFrom(path, name string) string {
 	}
 	dir, _ := filepath.Split(path)
 	return dir + name
+}
+
+// nextInChain is pathFrom with the directory resolved. Otherwise names such as "../monday/disk" would
+// add up along a chain, until the path is too long.
+func nextInChain(path, name string) string {
+	dir, file := filepath.Split(pathFrom(path, name))
+	if resolved, err := filepath.EvalSymlinks(dir); err == nil && strings.Contains(name, "/") {
+		return filepath.Join(resolved, file)
+	}
+	return dir + file
 }
 
 // resolve returns an absolute path without symbolic links, which may lead elsewhere tomorrow.

@@ -20,6 +20,8 @@ type Options struct {
 	FollowBacking bool
 	// AllowInUse reads an image even if another program writes it.
 	AllowInUse bool
+	// AllowModified reads an export even if it has changed since. File.Verification then has a warning.
+	AllowModified bool
 }
 
 // LoadOptions say how Load opens an image.
@@ -33,8 +35,9 @@ type LoadOptions struct {
 
 // File is an open image. It implements Source.
 type File struct {
-	source Source
-	opener *opener
+	source   Source
+	opener   *opener
+	verifier *verifier
 }
 
 // Open reads the raw or qcow2 image in a file or block device, and runs no other program. It takes
@@ -61,7 +64,8 @@ func (f *File) Streamed() bool {
 // Resembles describes the content of an image that was opened as Raw, if it seems to be something else.
 func (f *File) Resembles() string { return f.opener.resembles }
 
-// Next implements Source. It withholds the last chunk if a file has changed since it was opened.
+// Next implements Source. It withholds the last chunk if a file has changed since it was opened,
+// or if the disk does not match the checksum of its export.
 func (f *File) Next(ctx context.Context, off int64) (Chunk, error) {
 	c, err := f.source.Next(ctx, off)
 	if err != nil || c.End() == f.Size() {
@@ -69,7 +73,13 @@ func (f *File) Next(ctx context.Context, off int64) (Chunk, error) {
 			return Chunk{}, changed
 		}
 	}
-	return c, err
+	if err == nil {
+		err = f.verifier.add(c, f.Size())
+	}
+	if err != nil {
+		return Chunk{}, err
+	}
+	return c, nil
 }
 
 // Close closes the image and its backing files.
@@ -115,7 +125,7 @@ type sparseFile interface {
 // imageFile is a new image that is not complete yet.
 type imageFile struct {
 	sparseFile
-	io.ReaderAt
+	written *os.File // the same file, for reading
 }
 
 // writeNonZero copies a disk to an empty file, and leaves holes for its zeros.

@@ -11,6 +11,7 @@ import (
 // input is the part of a file that holds an image. As a layer, it is a raw disk.
 type input struct {
 	file       *os.File
+	device     *device // reads file if that is a block device
 	base, size int64
 	name       string // whose extension describes the content
 	path       string // for the names of other files; empty if the image has no directory
@@ -20,11 +21,17 @@ type input struct {
 
 func (in *input) Size() int64 { return in.size }
 
-func (in *input) reader() *io.SectionReader { return io.NewSectionReader(in.file, in.base, in.size) }
+func (in *input) reader() *io.SectionReader {
+	var r io.ReaderAt = in.file
+	if in.device != nil {
+		r = in.device
+	}
+	return io.NewSectionReader(r, in.base, in.size)
+}
 
 // section returns a part of the input.
 func (in *input) section(off, size int64, name string) *input {
-	return &input{file: in.file, base: in.base + off, size: size, name: name}
+	return &input{file: in.file, device: in.device, base: in.base + off, size: size, name: name}
 }
 
 // read fills p. It never takes the end of the file for zeros, as QEMU does.

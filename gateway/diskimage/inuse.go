@@ -56,11 +56,15 @@ func (o *opener) checkUnchanged() error {
 		if err != nil {
 			return err
 		}
-		if now.Size() != c.was.Size() || !now.ModTime().Equal(c.was.ModTime()) {
+		if !sameSizeAndTime(now, c.was) {
 			return fmt.Errorf("%w: %q changed during the import: stop what writes it, or accept an inconsistent copy with --allow-in-use", ErrInUse, c.file.Name())
 		}
 	}
 	return nil
+}
+
+func sameSizeAndTime(a, b fs.FileInfo) bool {
+	return a.Size() == b.Size() && a.ModTime().Equal(b.ModTime())
 }
 
 // checkReplaceable fails if a guest has the file open, even only as a backing file.

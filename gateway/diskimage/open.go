@@ -8,18 +8,17 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	maxBackingFiles = 64
-	maxWrappers     = 4 // compression and archives around an image
-)
+const maxWrappers = 4 // compression and archives around an image
 
 var (
 	errEmpty   = invalidf("it is empty: %s", download)
 	errCorrupt = invalidf(`it is corrupt: see "qemu-img check"`)
+	errLoop    = invalidf("its backing files form a loop")
 	errNoFile  = invalidf("it is not a file or block device")
 )
 
@@ -38,6 +37,10 @@ type opener struct {
 func (o *opener) open(ctx context.Context, f *os.File) (*File, error) {
 	o.closers = append(o.closers, f)
 	source, err := o.source(ctx, f)
+	v := &verifier{lenient: o.AllowModified || o.Format == Raw}
+	if disk, ok := source.(chain); ok && err == nil {
+		err = v.begin(ctx, disk)
+	}
 	switch {
 	case ctx.Err() != nil:
 		err = context.Cause(ctx)
@@ -48,7 +51,7 @@ func (o *opener) open(ctx context.Context, f *os.File) (*File, error) {
 		_ = o.close()
 		return nil, err
 	}
-	return &File{source, o}, nil
+	return &File{source, o, v}, nil
 }
 
 func (o *opener) close() (err error) {
@@ -75,6 +78,13 @@ func (o *opener) source(ctx context.Context, f *os.File) (Source, error) {
 		return nil, err
 	}
 	position, _ := f.Seek(0, io.SeekCurrent) // a pipe has none
+	if !o.plain && position > 0 && info.Mode().Type() == fs.ModeDevice {
+		rest, err := o.restOfDevice(f, position)
+		if err != nil {
+			return nil, err
+		}
+		return o.fromStream(ctx, rest, f.Name())
+	}
 	if !o.plain && (info.Mode()&(fs.ModeNamedPipe|fs.ModeSocket) != 0 || position > 0) {
 		return o.fromStream(ctx, o.interruptible(ctx, f), f.Name())
 	}
@@ -112,6 +122,9 @@ func (o *opener) input(f *os.File) (*input, error) {
 		in.path = f.Name()
 	}
 	in.size, err = f.Seek(0, io.SeekEnd)
+	if err == nil && info.Mode().Type() == fs.ModeDevice {
+		in.device, err = o.openDevice(f)
+	}
 	return in, err
 }
 
@@ -169,7 +182,13 @@ type link struct {
 }
 
 func (o *opener) chain(ctx context.Context, in *input, from link) (chain, error) {
-	for c := (chain{}); len(c) <= maxBackingFiles; {
+	var c chain
+	for seen := (fileSet{}); ctx.Err() == nil; {
+		if info, err := in.file.Stat(); err != nil {
+			return nil, err
+		} else if !seen.add(info) {
+			return nil, errLoop
+		}
 		l, backing, err := o.layer(ctx, in, from)
 		if c = append(c, l); err == nil && backing.name == "" {
 			return c, nil
@@ -186,7 +205,17 @@ func (o *opener) chain(ctx context.Context, in *input, from link) (chain, error)
 		}
 		from = backing
 	}
-	return nil, invalidf("its backing files form a loop, or a chain of more than %d", maxBackingFiles)
+	return nil, context.Cause(ctx)
+}
+
+// fileSet holds the device and inode numbers of files.
+type fileSet map[[2]uint64]bool
+
+// add reports whether the file is new to the set.
+func (s fileSet) add(info fs.FileInfo) bool {
+	stat, before := info.Sys().(*syscall.Stat_t), len(s)
+	s[[2]uint64{uint64(stat.Dev), stat.Ino}] = true
+	return len(s) > before
 }
 
 func (o *opener) layer(ctx context.Context, in *input, from link) (l layer, backing link, err error) {
@@ -227,7 +256,7 @@ func (o *opener) follow(from *input, role, name string) (*input, error) {
 	case !o.FollowBacking:
 		return nil, invalidf(`it needs the %s %.200q: if you trust the image, use "isergate volume import --follow-backing"`, role, name)
 	}
-	name = pathFrom(from.path, name)
+	name = nextInChain(from.path, name)
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0) // a FIFO would block
 	if err != nil {
 		return nil, invalidf("cannot open its %s %.200q: %v", role, name, errors.Unwrap(err))

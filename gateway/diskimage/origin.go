@@ -1,6 +1,7 @@
 package diskimage
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -24,6 +25,11 @@ type stamp struct {
 	FileBytes   int64  `json:"file_bytes,omitempty"`
 	// Of a raw image as it was written, in seconds of Unix time.
 	Modified int64 `json:"modified,omitempty"`
+
+	// Release 0.5.0 wrote none of the following.
+	Checksum      *checksum `json:"checksum,omitempty"`      // of the disk, including the backing files
+	ModifiedNanos int64     `json:"modified_ns,omitempty"`   // the file's time; 0 if it could not be set
+	BackingFiles  string    `json:"backing_files,omitempty"` // their fingerprint
 }
 
 const (
@@ -40,14 +46,41 @@ func parseStamp(text []byte) *stamp {
 	return &s
 }
 
-// RecordOrigin records the origin of a raw image. It fails on a file system without extended attributes.
+// RecordOrigin is RecordExport without a context.
 func RecordOrigin(path string, origin Origin) error {
-	info, err := os.Stat(path)
+	return RecordExport(context.Background(), path, origin)
+}
+
+// RecordExport reads a raw image, and records its origin and checksum. It fails with
+// errors.ErrUnsupported on a file system without extended attributes.
+func RecordExport(ctx context.Context, path string, origin Origin) error {
+	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	text, _ := json.Marshal(stamp{Origin: origin, Modified: info.ModTime().Unix()}) // it holds only strings and numbers
-	return unix.Setxattr(path, attributeStamp, text, 0)
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	s := stamp{Origin: origin, Modified: info.ModTime().Unix(), ModifiedNanos: info.ModTime().UnixNano()}
+	if err := s.setAttribute(f); err != nil { // before the image is read in vain
+		return err
+	}
+	sum, err := checksumOf(ctx, chain{&input{file: f, size: info.Size()}}, nil)
+	if err != nil {
+		return err
+	}
+	s.Checksum = &sum
+	if err := s.setAttribute(f); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+func (s stamp) setAttribute(f *os.File) error {
+	text, _ := json.Marshal(s) // it holds only strings and numbers
+	return unix.Fsetxattr(int(f.Fd()), attributeStamp, text, 0)
 }
 
 // exportInfo describes one file of a chain.
@@ -57,17 +90,32 @@ type exportInfo struct {
 	origin   *Origin // nil if it is not recorded
 	modified bool    // since the export, so that origin may be out of date
 	backing  link
+
+	checksum     *checksum // nil if it is not recorded
+	touched      bool      // its time or backing file is new, which a copy or a merge also causes
+	backingFiles string    // their fingerprint at the export
+}
+
+// setStamp fills in what the stamps of both formats have in common.
+func (e *exportInfo) setStamp(s *stamp, file os.FileInfo) {
+	e.origin, e.checksum, e.backingFiles = &s.Origin, s.Checksum, s.BackingFiles
+	newTime := s.ModifiedNanos != 0 && s.ModifiedNanos != file.ModTime().UnixNano()
+	e.touched = newTime || s.Backing != e.backing.name
 }
 
 // inspect describes a raw or qcow2 image. An empty format is detected.
 func (in *input) inspect(format string) (exportInfo, error) {
+	info, err := in.file.Stat()
+	if err != nil {
+		return exportInfo{}, err
+	}
 	text := make([]byte, 1024)
 	n, _ := unix.Fgetxattr(int(in.file.Fd()), attributeStamp, text) // most files have none
 	raw := exportInfo{format: Raw, size: in.size}
 	if s := parseStamp(text[:max(n, 0)]); s != nil && format != Qcow2 {
-		info, err := in.file.Stat()
-		raw.origin, raw.modified = &s.Origin, err == nil && info.ModTime().Unix() != s.Modified
-		return raw, err
+		raw.setStamp(s, info)
+		raw.modified = info.ModTime().Unix() != s.Modified
+		return raw, nil
 	}
 	head, err := in.head()
 	if s := identify(head); err != nil || format == Raw || format == "" && s.format == Raw {
@@ -82,14 +130,16 @@ func (in *input) inspect(format string) (exportInfo, error) {
 	e := exportInfo{format: Qcow2, size: q.Size(), backing: backing}
 	if s := q.stamp; s != nil {
 		asWritten := s.Backing == backing.name
-		if e.origin, e.modified = &s.Origin, asWritten && in.size > s.FileBytes; asWritten && in.size < s.FileBytes {
+		e.setStamp(s, info)
+		if e.modified = asWritten && in.size > s.FileBytes; asWritten && in.size < s.FileBytes {
 			err = in.truncated()
 		}
 	}
 	return e, err
 }
 
-// checkOrigin fails if the file is known to be an export of something other than a snapshot.
+// checkOrigin fails if the file is known to be an export of something other than a snapshot. A
+// modified file may hold any snapshot: the caller must refuse it unless a checksum covers it.
 func (e exportInfo) checkOrigin(snapshot string) error {
 	switch {
 	case snapshot == "", e.origin == nil, e.modified, e.origin.SnapshotUUID == snapshot:

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"io"
+	"os"
+	"time"
 )
 
 // An export in qcow2 has version 3, and uses each cluster of the file exactly once:
@@ -24,9 +26,9 @@ const (
 	entryCopied       = 1 << 63 // the reference count is 1
 )
 
-// WriteQcow2 is WriteFile for a qcow2 image, which records its origin.
+// WriteQcow2 is WriteFile for a qcow2 image, which records its origin and checksum.
 func (p Pieces) WriteQcow2(ctx context.Context, path string, origin Origin) error {
-	return writeQcow2(path, p.Size, stamp{Origin: origin}, "", func(w *qcow2Writer) error {
+	return writeQcow2(ctx, path, p.Size, origin, nil, func(w *qcow2Writer) error {
 		return p.Each(ctx, func(c Chunk) error { return c.writeTo(w) })
 	})
 }
@@ -34,7 +36,10 @@ func (p Pieces) WriteQcow2(ctx context.Context, path string, origin Origin) erro
 // WriteQcow2 writes the changes as an overlay of the earlier export b, at the path that b was opened
 // for. Like WriteFile, it replaces that path only once the image is complete and synced.
 func (c Changes) WriteQcow2(ctx context.Context, b *Backing, origin Origin) error {
-	return writeQcow2(b.overlay, c.Size, stamp{Origin: origin, Backing: b.name, BackingUUID: b.snapshot}, b.format, func(w *qcow2Writer) error {
+	if err := b.Verify(ctx, nil); err != nil {
+		return err
+	}
+	return writeQcow2(ctx, b.overlay, c.Size, origin, b, func(w *qcow2Writer) error {
 		return c.Each(ctx, func(x Change) error {
 			if isZero(x.Data) {
 				x.Data = nil
@@ -44,9 +49,12 @@ func (c Changes) WriteQcow2(ctx context.Context, b *Backing, origin Origin) erro
 	})
 }
 
-func writeQcow2(path string, size int64, s stamp, backingFormat string, fill func(*qcow2Writer) error) error {
+// writeQcow2 writes an overlay of b, or a full image if b is nil.
+func writeQcow2(ctx context.Context, path string, size int64, origin Origin, b *Backing, fill func(*qcow2Writer) error) error {
 	w := &qcow2Writer{qcow2Geometry: qcow2Geometry{1 << fullClusterBits, 8}, size: size, tableIndex: -1}
-	if s.Backing != "" {
+	s, backingFormat := stamp{Origin: origin}, ""
+	if b != nil {
+		s.Backing, s.BackingUUID, s.BackingFiles, backingFormat = b.name, b.snapshot, fingerprint(b.files), b.format
 		w.qcow2Geometry = qcow2Geometry{1 << overlayClusterBits, 16}
 	}
 	if size <= 0 || size%sector != 0 || w.l1Entries() > maxL1Entries {
@@ -58,8 +66,29 @@ func writeQcow2(path string, size int64, s stamp, backingFormat string, fill fun
 		if err := fill(w); err != nil {
 			return err
 		}
-		return w.finish(s, backingFormat)
+		sum, err := w.checksum(ctx, b)
+		if err != nil {
+			return err
+		}
+		s.Checksum, s.ModifiedNanos = &sum, touch(f.written)
+		if err := w.finish(s, backingFormat); err != nil || s.ModifiedNanos == 0 {
+			return err
+		}
+		return os.Chtimes(f.written.Name(), time.Time{}, time.Unix(0, s.ModifiedNanos)) // as the header says
 	})
+}
+
+// touch sets a file's modification time, and returns it as the file system has rounded it. It returns
+// 0 if the file system refuses.
+func touch(f *os.File) (unixNanos int64) {
+	if os.Chtimes(f.Name(), time.Time{}, time.Now()) != nil {
+		return 0
+	}
+	info, err := f.Stat()
+	if err != nil {
+		return 0
+	}
+	return info.ModTime().UnixNano()
 }
 
 // qcow2Writer takes a disk's content in any order. The tables stay in the file, so its memory does
@@ -84,7 +113,7 @@ func (w *qcow2Writer) allocate(clusters int64) (offset int64) {
 // readAt returns n bytes of the file, which are zero if they have not been written yet.
 func (w *qcow2Writer) readAt(off, n int64) ([]byte, error) {
 	p := make([]byte, n)
-	if _, err := w.file.ReadAt(p, off); err != nil && err != io.EOF {
+	if _, err := w.file.written.ReadAt(p, off); err != nil && err != io.EOF {
 		return nil, err
 	}
 	return p, nil
@@ -177,12 +206,34 @@ func (w *qcow2Writer) putInCluster(entry []byte, x Change) error {
 	return w.writeAt(x.Data, int64(be.Uint64(entry)&entryOffset)+within)
 }
 
-// finish writes the header last, so that an unfinished file is not a qcow2 image.
-func (w *qcow2Writer) finish(s stamp, backingFormat string) error {
+// header returns the fields that describe the disk and its tables.
+func (w *qcow2Writer) header() qcow2Header {
 	h := qcow2Header{
 		Version: 3, ClusterBits: fullClusterBits, DiskSize: w.size, L1Entries: uint32(w.l1Entries()), L1Offset: w.cluster,
 		RefcountOrder: refcountOrder, Length: qcow2HeaderLength,
 	}
+	if w.cluster == 1<<overlayClusterBits {
+		h.ClusterBits, h.Incompatible = overlayClusterBits, featureSubclusters
+	}
+	return h
+}
+
+// checksum reads the content back, because its pieces came in any order and may have overlapped.
+// b is nil for a full image.
+func (w *qcow2Writer) checksum(ctx context.Context, b *Backing) (checksum, error) {
+	if err := w.file.Truncate(w.end); err != nil { // the last cluster may be incomplete
+		return checksum{}, err
+	}
+	image := &qcow2{qcow2Header: w.header(), qcow2Geometry: w.qcow2Geometry, in: &input{file: w.file.written, size: w.end}}
+	if b == nil {
+		return checksumOf(ctx, chain{image}, nil)
+	}
+	return b.read(func(base chain) (checksum, error) { return b.checksum.withOverlay(ctx, image, base) })
+}
+
+// finish writes the header last, so that an unfinished file is not a qcow2 image.
+func (w *qcow2Writer) finish(s stamp, backingFormat string) error {
+	h := w.header()
 	if err := w.writeRefcounts(&h); err != nil {
 		return err
 	}
@@ -194,7 +245,6 @@ func (w *qcow2Writer) finish(s stamp, backingFormat string) error {
 	}
 	extensions = appendExtension(appendExtension(extensions, extensionStamp, text), 0, nil)
 	if s.Backing != "" {
-		h.ClusterBits, h.Incompatible = overlayClusterBits, featureSubclusters
 		h.BackingOffset, h.BackingSize = qcow2HeaderLength+int64(len(extensions)), uint32(len(s.Backing))
 	}
 	head, _ := binary.Append(nil, be, h) // it has a fixed size

@@ -160,7 +160,7 @@ func TestEveryFailedWriteFailsTheImage(t *testing.T) {
 		file, err := os.Create(path)
 		succeed(t, err)
 		f := &fillingFile{file, writes}
-		w := &qcow2Writer{qcow2Geometry: qcow2Geometry{1 << overlayClusterBits, 16}, file: imageFile{f, f}, size: 32 << 20, end: 2 << overlayClusterBits, tableIndex: -1}
+		w := &qcow2Writer{qcow2Geometry: qcow2Geometry{1 << overlayClusterBits, 16}, file: imageFile{f, file}, size: 32 << 20, end: 2 << overlayClusterBits, tableIndex: -1}
 		if err = w.put(Change{16<<20 - sector, 2 * sector, make([]byte, 2*sector)}); err == nil {
 			err = w.finish(stamp{Backing: "lower"}, Raw)
 		}

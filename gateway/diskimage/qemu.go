@@ -21,6 +21,9 @@ const firstImageFD = 4 // qemu-nbd gets its socket as 3
 
 func newQEMUImage(driver string, in *input) qemuImage {
 	file := map[string]any{"filename": fmt.Sprint("/dev/fd/", firstImageFD)}
+	if in.device != nil {
+		file["cache.direct"] = true
+	}
 	if in.base > 0 { // a member of an archive, which is padded to whole sectors
 		file = map[string]any{"driver": Raw, "offset": in.base, "size": (in.size + sector - 1) &^ (sector - 1), "file": file}
 	}

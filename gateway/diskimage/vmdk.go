@@ -172,8 +172,11 @@ func (o *opener) openExtents(ctx context.Context, from *input, d vmdkDescriptor)
 		return nil, err
 	}
 	image := newQEMUImage(formatVMDK, &input{file: descriptor})
-	for _, in := range files {
+	for i, in := range files {
 		image.files = append(image.files, in.file)
+		if in.device != nil {
+			image.options[fmt.Sprintf("extents.%d.cache.direct", i)] = true
+		}
 	}
 	m, err := o.openMapped(ctx, image, func(off int64) *input {
 		i, _ := slices.BinarySearch(ends, off+1)
