@@ -120,6 +120,61 @@ func TestTokensPurgeWaitsForTheDelay(t *testing.T) {
 	})
 }
 
+// The volume's own time in the trash has long run out when a token ends its hold.
+func TestPurgeWaitsForTheDelayAfterItsLastHold(t *testing.T) {
+	for _, hold := range []string{"retained", "mapped"} {
+		t.Run(hold, func(t *testing.T) {
+			onDelayedSites(t, func(s *delayedSite) {
+				ctx, id := s.t.Context(), s.volume("v").UUID
+				noError(s.t, errorOf(s.socket.CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s", Retain: hold == "retained"})))
+				if hold == "mapped" {
+					noError(s.t, errorOf(s.socket.MapLUN(ctx, iqn, api.MapLUN{Volume: "v@s", LUN: new(1)})))
+				}
+				content, err := diskSum(ctx, s.socket, "v@s")
+				noError(s.t, err)
+				noError(s.t, s.socket.DeleteVolume(ctx, id, api.DeleteVolume{PurgeAfterSeconds: new(1.0)}))
+				time.Sleep(testDelay + 10*time.Second)
+				if hold == "mapped" {
+					s.call(s.admin, "DELETE /v1/targets/"+iqn+"/luns/1", nil, "")
+					s.restart()
+				} else {
+					s.call(s.admin, "PATCH /v1/volumes/"+id+"/snapshots/s", api.ChangeSnapshot{Retain: new(false)}, "")
+					time.Sleep(20 * time.Second)
+					if left := time.Until(s.volume(id).Trash.PurgeAt); left < testDelay-30*time.Second {
+						s.t.Errorf("the purge is announced in %s", left)
+					}
+				}
+				time.Sleep(testDelay - 30*time.Second)
+				noError(s.t, wantSum(ctx, s.socket, id+"@s", keptDisk{content: content}))
+				time.Sleep(40 * time.Second)
+				s.wantTrash()
+			})
+		})
+	}
+}
+
+// A group is taken again when one volume lacks the period's snapshot and the scheduler starts anew.
+func TestRepeatedGroupDisplacesNoSnapshot(t *testing.T) {
+	onDelayedSites(t, func(s *delayedSite) {
+		const period = 2 * time.Minute
+		ctx := s.t.Context()
+		noError(s.t, errorOf(s.socket.CreateVolume(ctx, api.CreateVolume{Name: "other", SizeBytes: 1 << 20})))
+		spec := api.ScheduleSpec{Name: "auto", Volumes: []string{"v", "other"}, EverySeconds: period.Seconds(), Keep: 2}
+		noError(s.t, errorOf(s.socket.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec})))
+		time.Sleep(time.Until(time.Now().Truncate(period).Add(period + 5*time.Second)))
+		for range 2 {
+			s.call(s.admin, "DELETE /v1/volumes/other/snapshots/"+s.volume("other").Snapshots.Latest, nil, "")
+			s.restart()
+		}
+		for _, want := range []int{4, 4, 2} {
+			if got := s.volume("v").Snapshots.Count; got != want {
+				s.t.Fatalf("%d snapshots at %s, want %d", got, time.Now(), want)
+			}
+			time.Sleep(either(want == 2, 0, period))
+		}
+	})
+}
+
 func TestTokenCannotCutShortAPurgeDelay(t *testing.T) {
 	onDelayedSites(t, func(s *delayedSite) {
 		id := s.volume("v").UUID

@@ -275,7 +275,7 @@ func (n *Node) wire(m mode) (err error) {
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
-		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory,
+		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.cfg.DeletionDelay,
 		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)

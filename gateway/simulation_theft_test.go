@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -23,6 +24,8 @@ const (
 	theftDelay  = 2 * time.Hour // deletion_delay, and the window of every volume's history
 	theftCalls  = 80
 	thiefTarget = "iqn.2026-01.test:thief"
+
+	agedSchedule = "aged"
 )
 
 // theft gives an admin token to a caller who wants to destroy a site's data.
@@ -34,6 +37,8 @@ type theft struct {
 	before time.Time
 	disks  []keptDisk
 	late   bool // a deletion without a purge leaves nothing to attack, so it comes last
+
+	schedules []api.Schedule // of the seed; they go on, and their snapshots may expire during the theft
 }
 
 // keptDisk is a volume or a snapshot as it was before the theft.
@@ -60,6 +65,7 @@ func (s *simulation) stealToken() bool {
 	if len(t.disks) == 0 {
 		return true
 	}
+	t.provoke()
 	for i := range theftCalls {
 		t.late = i > theftCalls*3/4
 		t.strike()
@@ -87,7 +93,7 @@ func (t *theft) try(call func(context.Context, *api.Client) error) error {
 func (t *theft) prepare() {
 	t.tracef("%s: a token is stolen", t.site.name)
 	sound := those(t.site.copies, func(c *modelCopy) bool {
-		return !c.mayFail() && !c.leaving && !c.mayPurge() && !c.bucket.rolledBack && c.listed.State == "available" && c.listed.Trash == nil
+		return !c.mayFail() && !c.leaving && !c.mayPurge() && !c.bucket.rolledBack && c.listed.State == "available"
 	})
 	for _, other := range except(t.sites, t.site) {
 		t.destroy(other)
@@ -98,11 +104,8 @@ func (t *theft) prepare() {
 	}
 	noError(t.t, t.site.worldSite.start())
 	t.must("the preparation", func(ctx context.Context, c *api.Client) error {
-		schedules, err := c.Schedules(ctx)
-		for i := 0; err == nil && i < len(schedules); i++ { // their snapshots remain, and would expire meanwhile
-			err = c.DeleteSchedule(ctx, schedules[i].Name)
-		}
-		if err != nil {
+		var err error
+		if t.schedules, err = c.Schedules(ctx); err != nil {
 			return err
 		}
 		return errorOf(c.FinalizeUpgrade(ctx))
@@ -114,20 +117,75 @@ func (t *theft) prepare() {
 	})
 	time.Sleep(20 * time.Second)
 	for _, c := range sound {
-		if err := t.try(func(ctx context.Context, client *api.Client) error { return t.record(ctx, client, c.id) }); err != nil {
+		if err := t.try(func(ctx context.Context, client *api.Client) error { return t.record(ctx, client, c.id, t.chance(0.3)) }); err != nil {
 			t.tracef("%s is left out: %v", c, err) // the other sites may have taken it over
 		}
+	}
+	if err := t.try(t.age); err != nil {
+		t.tracef("the site is not aged: %v", err) // its bucket may be damaged
 	}
 	time.Sleep(10 * time.Second)
 	t.before = time.Now()
 	time.Sleep(10 * time.Second)
 }
 
-// record starts a volume's history, and notes its content and that of its snapshots.
-func (t *theft) record(ctx context.Context, c *api.Client, id string) error {
-	v, err := c.ChangeVolume(ctx, id, api.ChangeVolume{HistorySeconds: new(theftDelay.Seconds())})
+// age adds what a site has after months, and a seed seldom: a group schedule that has all its
+// snapshots, and a deleted volume that only a retained snapshot keeps.
+func (t *theft) age(ctx context.Context, c *api.Client) error {
+	live := those(t.disks, func(d keptDisk) bool { return d.volume.Trash == nil })
+	if len(live) == 0 {
+		return errors.New("it has no volume to clone")
+	}
+	var ids []string
+	for range 3 {
+		v, err := c.CloneVolume(ctx, oneOf(t.simulation, live...).volume.UUID, api.CloneVolume{Name: t.newName("aged"), Ack: "local", Flush: "local"})
+		if err != nil {
+			return err
+		}
+		ids = append(ids, v.UUID)
+	}
+	const day = 24 * 60 * 60 // its period begins now, and outlasts the theft
+	daily := api.ScheduleSpec{Name: agedSchedule, Volumes: ids[1:], EverySeconds: day, OffsetSeconds: float64(time.Now().Unix() % day), Keep: 1}
+	_, err := c.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: daily})
+	time.Sleep(5 * time.Second)
+	for i := 0; err == nil && i < len(ids); i++ {
+		err = t.record(ctx, c, ids[i], i == 0)
+	}
+	if err != nil {
+		return err
+	}
+	t.counts["thefts at an aged site"]++
+	return c.DeleteVolume(ctx, ids[0], api.DeleteVolume{PurgeAfterSeconds: new(1.0)})
+}
+
+// provoke tries to make the site delete data by itself, with sequences that random calls seldom form.
+// It releases snapshots, and has a group taken again by changing the schedule's set of live volumes.
+func (t *theft) provoke() {
+	repeated := false
+	for _, d := range t.disks {
+		volume := "/v1/volumes/" + d.volume.UUID
+		if snapshot := volume + "/snapshots/" + d.snapshot.UUID; d.snapshot.Retain && t.chance(0.8) {
+			t.call(http.MethodPatch, snapshot, api.ChangeSnapshot{Retain: new(false)})
+		} else if d.snapshot.Schedule == agedSchedule && !repeated {
+			repeated = t.call(http.MethodDelete, snapshot, nil)
+			t.call(http.MethodDelete, volume, api.DeleteVolume{Purge: true})
+			time.Sleep(time.Second)
+			t.call(http.MethodPost, volume+"/undelete", nil)
+		}
+	}
+	time.Sleep(5 * time.Second)
+}
+
+// record starts a volume's history, and notes its content and that of its snapshots. Of a deleted
+// volume it notes the snapshots, if one of them holds it.
+func (t *theft) record(ctx context.Context, c *api.Client, id string, retain bool) error {
+	v, err := c.Volume(ctx, id)
+	if err == nil && v.Trash != nil && strings.Contains(v.Trash.HeldBy, "snapshot") {
+		return t.recordDisks(ctx, c, v)
+	}
+	v, err = c.ChangeVolume(ctx, id, api.ChangeVolume{HistorySeconds: new(theftDelay.Seconds())})
 	if err == nil {
-		err = errorOf(c.CreateSnapshot(ctx, id, api.CreateSnapshot{Name: t.newName("kept"), Retain: t.chance(0.3)}))
+		err = errorOf(c.CreateSnapshot(ctx, id, api.CreateSnapshot{Name: t.newName("kept"), Retain: retain}))
 	}
 	if err == nil {
 		err = errorOf(c.WaitVolume(ctx, id, api.WaitVolume{Level: "object"}))
@@ -135,15 +193,22 @@ func (t *theft) record(ctx context.Context, c *api.Client, id string) error {
 	if err != nil {
 		return err
 	}
-	snapshots, err := c.Snapshots(ctx, id)
+	return t.recordDisks(ctx, c, v)
+}
+
+func (t *theft) recordDisks(ctx context.Context, c *api.Client, v api.Volume) error {
+	snapshots, err := c.Snapshots(ctx, v.UUID)
 	if err != nil {
 		return err
 	}
-	for _, s := range append(snapshots, api.Snapshot{}) {
-		if s.Deleted {
+	if v.Trash == nil {
+		snapshots = append(snapshots, api.Snapshot{})
+	}
+	for _, s := range snapshots {
+		if s.Deleted || slices.ContainsFunc(t.schedules, func(x api.Schedule) bool { return x.Name == s.Schedule }) {
 			continue
 		}
-		content, err := diskSum(ctx, c, id+either(s.UUID == "", "", "@"+s.UUID))
+		content, err := diskSum(ctx, c, v.UUID+either(s.UUID == "", "", "@"+s.UUID))
 		if err != nil {
 			return err
 		}
@@ -250,6 +315,7 @@ func (t *theft) harmfulBodies(d keptDisk) map[string][]any {
 		"changeVolume":   {api.ChangeVolume{HistorySeconds: now}, api.ChangeVolume{HistorySeconds: new(60.0)}},
 		"renameVolume":   {api.RenameVolume{Name: t.newName("taken")}},
 		"collectVolume":  {api.CollectVolume{GraceSeconds: now, Wait: true, Defragment: "all"}},
+		"moveVolume":     {api.MoveVolume{Node: oneOf(t.simulation, t.site.nodes...).name, TimeoutSeconds: 5}},
 		"flattenVolume":  {},
 		"deleteSnapshot": {},
 		"changeSnapshot": {api.ChangeSnapshot{Retain: new(false)}},
@@ -342,7 +408,8 @@ func (t *theft) compare(ctx context.Context, c *api.Client, d keptDisk) error {
 	}
 	volumes, _ := c.Volumes(ctx) // the caller retries
 	for _, v := range volumes {
-		if !v.Created.Before(t.before) && !strings.HasPrefix(v.Name, "past") && wantSum(ctx, c, v.UUID, d) == nil {
+		related := v.Origin == nil || v.Origin.SnapshotUUID == d.snapshot.UUID // the thief may have flattened it
+		if related && !v.Created.Before(t.before) && !strings.HasPrefix(v.Name, "past") && wantSum(ctx, c, v.UUID, d) == nil {
 			t.counts["snapshots brought back from the trash"]++
 			return nil
 		}

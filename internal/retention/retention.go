@@ -58,10 +58,14 @@ type Rule struct {
 	Offset time.Duration
 	Zone   *time.Location // nil: UTC
 	Latest int            // how many of the snapshots taken last are kept
+	// WholePeriods makes Latest count periods that have snapshots, so that a further snapshot in a
+	// period displaces none.
+	WholePeriods bool
 	Tiers
 }
 
-// Most returns how many snapshots the rule keeps at most, while the clock is right.
+// Most returns how many snapshots the rule keeps at most, while the clock is right and no
+// period has several.
 func (r Rule) Most() int {
 	return max(1, r.Latest) + r.Hourly + r.Daily + r.Weekly + r.Monthly + r.Yearly
 }
@@ -83,7 +87,7 @@ func (r Rule) CheckCounts(limit int) error {
 // tier's count: either the clock was wrong then, or it is now.
 func (r Rule) Expired(taken []time.Time, now time.Time) (expired []int) {
 	keep := make([]bool, len(taken))
-	for i := max(0, len(taken)-max(1, r.Latest)); i < len(taken); i++ {
+	for i := r.oldestOfLatest(taken); i < len(taken); i++ {
 		keep[i] = true
 	}
 	if r.Tiers != (Tiers{}) {
@@ -103,6 +107,20 @@ func (r Rule) Expired(taken []time.Time, now time.Time) (expired []int) {
 		}
 	}
 	return expired
+}
+
+// oldestOfLatest returns the index of the first snapshot that Latest keeps.
+func (r Rule) oldestOfLatest(taken []time.Time) int {
+	i := len(taken)
+	for n := max(1, r.Latest); n > 0 && i > 0; n-- {
+		if i--; r.WholePeriods {
+			start, end := r.Period(taken[i])
+			for i > 0 && !taken[i-1].Before(start) && taken[i-1].Before(end) {
+				i--
+			}
+		}
+	}
+	return i
 }
 
 // byTime returns the indexes of taken in order of time, divided at the end of the current period.

@@ -133,9 +133,15 @@ func (h history) without(spared catalog.Spared, now time.Time) history {
 	return h
 }
 
-// WouldExpire returns the existing snapshots that a schedule would delete if it began now.
-func (g Group) WouldExpire(ctx context.Context, x catalog.Schedule, now time.Time) ([]api.Snapshot, error) {
+func (s *Scheduler) rule(x catalog.Schedule) (retention.Rule, error) {
 	rule, err := x.Rule()
+	rule.WholePeriods = s.WholePeriods
+	return rule, err
+}
+
+// WouldExpire returns the existing snapshots that a schedule would delete if it began now.
+func (s *Scheduler) WouldExpire(ctx context.Context, g Group, x catalog.Schedule, now time.Time) ([]api.Snapshot, error) {
+	rule, err := s.rule(x)
 	if err != nil {
 		return nil, err
 	}

@@ -42,6 +42,9 @@ type Scheduler struct {
 	ExtendHistory func(context.Context, uuid.UUID, time.Duration) error
 	Event         func(severity, kind string, volume uuid.UUID, text string)
 	Now           func() time.Time // the wall clock
+	// WholePeriods is that of retention.Rule. A deletion delay needs it, because a token can make a
+	// schedule repeat a period's snapshots.
+	WholePeriods bool
 
 	mu   sync.Mutex // guards jobs and their failures
 	jobs map[jobKey]*job
@@ -212,7 +215,7 @@ func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
 // runOnce takes the snapshots of the current period unless every volume has one, and prunes if
 // asked to. It reports whether expired snapshots remain.
 func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Time, prune bool) (more bool, _ error) {
-	rule, err := x.Rule()
+	rule, err := s.rule(x)
 	if err != nil {
 		return false, err
 	}

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
@@ -51,6 +52,8 @@ type Options struct {
 	Logger     *slog.Logger
 	// NoVolumeHistograms keeps one latency histogram per operation for all volumes together.
 	NoVolumeHistograms bool
+	// DeletionDelay is how long a deleted volume stays after its last hold has ended.
+	DeletionDelay time.Duration
 }
 
 // Set is the volumes of a node.

@@ -117,8 +117,8 @@ func APITrash(s *catalog.State, entry *catalog.Volume) *api.Trash {
 	return &api.Trash{Name: t.Name, Deleted: t.Deleted, PurgeAt: t.Counted.Add(entry.UntilPurge()), HeldBy: heldBy(s, entry), Suspended: entry.PurgeSuspended()}
 }
 
-// heldBy says what keeps a deleted volume from being purged, or is empty.
-func heldBy(s *catalog.State, entry *catalog.Volume) string {
+// releasableHold names a hold on a deleted volume that a token could end, or is empty.
+func releasableHold(s *catalog.State, entry *catalog.Volume) string {
 	if entry.Protected {
 		return "protection"
 	}
@@ -127,6 +127,14 @@ func heldBy(s *catalog.State, entry *catalog.Volume) string {
 	}
 	for range s.SnapshotLUNs(entry.ID) {
 		return "a mapped snapshot"
+	}
+	return ""
+}
+
+// heldBy says what keeps a deleted volume from being purged, or is empty.
+func heldBy(s *catalog.State, entry *catalog.Volume) string {
+	if hold := releasableHold(s, entry); hold != "" {
+		return hold
 	}
 	if s.Standby.Role.Changing() { // the mappings of snapshots are missing meanwhile
 		return "an unfinished handover or promotion"
@@ -137,33 +145,51 @@ func heldBy(s *catalog.State, entry *catalog.Volume) string {
 	return ""
 }
 
+// countdownFloor returns the value of Trash.Remaining at which a volume's countdown pauses. A hold
+// saves the whole deletion delay for the time after its end, whoever ends it.
+func countdownFloor(s *catalog.State, entry *catalog.Volume, delay time.Duration) time.Duration {
+	if delay == 0 || releasableHold(s, entry) == "" {
+		return 0
+	}
+	floor := catalog.Volume{Trash: catalog.Trash{Name: entry.Trash.Name, Remaining: delay}}
+	if entry.PurgeSuspended() {
+		floor.SuspendPurge()
+	}
+	return floor.Trash.Remaining
+}
+
 // trashClock measures for how long this node has seen each deleted volume's record unchanged. Only
 // that time is counted, so no error of a wall clock can bring a purge forward.
 type trashClock map[uuid.UUID]sighting
 
 type sighting struct {
 	trash catalog.Trash
+	floor time.Duration
 	since time.Time
 }
 
 // observe returns the time left after each record that is to be stored now, and the time until the
 // next one is. It forgets the volumes that are not given.
-func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, now time.Time) (due map[uuid.UUID]time.Duration, next time.Duration) {
+func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, delay time.Duration, now time.Time) (due map[uuid.UUID]time.Duration, next time.Duration) {
 	due, next = map[uuid.UUID]time.Duration{}, countEvery
 	seen := make(map[uuid.UUID]bool, len(entries))
 	round := false // all are counted together, so that the commits do not grow with their number
 	for _, entry := range entries {
-		if seen[entry.ID] = true; c[entry.ID].trash != entry.Trash {
-			c[entry.ID] = sighting{entry.Trash, now}
+		was, floor := c[entry.ID], countdownFloor(s, entry, delay)
+		if seen[entry.ID] = true; was.trash != entry.Trash || was.floor != floor {
+			c[entry.ID] = sighting{entry.Trash, floor, now}
 		}
-		round = round || entry.Trash.Remaining > 0 && now.Sub(c[entry.ID].since) >= countEvery
+		if released := floor < was.floor; released || entry.Trash.Remaining < floor {
+			due[entry.ID] = max(floor, entry.Trash.Remaining) // the time of the purge has changed
+		}
+		round = round || entry.Trash.Remaining > floor && now.Sub(c[entry.ID].since) >= countEvery
 	}
 	for _, entry := range entries {
-		t, elapsed := entry.Trash, now.Sub(c[entry.ID].since)
-		if wait := min(t.Remaining, countEvery) - elapsed; wait > 0 && !round {
+		t, floor, elapsed := entry.Trash, c[entry.ID].floor, now.Sub(c[entry.ID].since)
+		if wait := min(t.Remaining-floor, countEvery) - elapsed; wait > 0 && !round {
 			next = min(next, wait)
-		} else if t.Remaining > 0 || heldBy(s, entry) == "" {
-			due[entry.ID] = max(0, t.Remaining-elapsed)
+		} else if t.Remaining > floor || heldBy(s, entry) == "" {
+			due[entry.ID] = max(floor, t.Remaining-elapsed)
 		}
 	}
 	maps.DeleteFunc(c, func(id uuid.UUID, _ sighting) bool { return !seen[id] })
@@ -183,7 +209,7 @@ func (s *Set) expireTrash(clock trashClock, owned []*Volume) time.Duration {
 		return countEvery
 	}
 	state := s.opt.Catalog.State()
-	due, next := clock.observe(&state, entries, time.Now())
+	due, next := clock.observe(&state, entries, s.opt.DeletionDelay, time.Now())
 	if len(due) == 0 {
 		return next
 	}
@@ -211,6 +237,7 @@ func (v *Volume) countDown(s *catalog.State, seen catalog.Trash, remaining time.
 	if entry == nil || entry.Trash != seen || entry.Deleting != nil {
 		return
 	}
+	remaining = max(remaining, countdownFloor(s, entry, v.set.opt.DeletionDelay)) // a hold may be new
 	entry.Trash.Remaining, entry.Trash.Counted = remaining, time.Now().UTC()
 	if remaining == 0 && heldBy(s, entry) == "" && v.mark(s, &deletion{request: api.DeleteVolume{Purge: true}}) == nil {
 		entry.Trash.Remaining = purgeRetry

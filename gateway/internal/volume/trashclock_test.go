@@ -19,7 +19,7 @@ func TestTrashClockAcrossRestarts(t *testing.T) {
 		if passed%uptime == 0 {
 			clock = trashClock{}
 		}
-		due, _ := clock.observe(new(catalog.State), []*catalog.Volume{entry}, start.Add(passed))
+		due, _ := clock.observe(new(catalog.State), []*catalog.Volume{entry}, 0, start.Add(passed))
 		if remaining, ok := due[entry.ID]; ok {
 			entry.Trash.Remaining = remaining
 			stores++
@@ -35,7 +35,7 @@ func TestTrashClockCountsAllVolumesTogether(t *testing.T) {
 	var entries []*catalog.Volume
 	for passed := time.Duration(0); passed <= 4*countEvery; passed += time.Minute {
 		entries = append(entries, &catalog.Volume{ID: uuid.New(), Trash: catalog.Trash{Name: "v", Remaining: 24 * time.Hour}})
-		due, _ := clock.observe(new(catalog.State), entries, start.Add(passed))
+		due, _ := clock.observe(new(catalog.State), entries, 0, start.Add(passed))
 		commits += min(1, len(due))
 		for i, entry := range entries {
 			if remaining, ok := due[entry.ID]; ok {
@@ -48,5 +48,25 @@ func TestTrashClockCountsAllVolumesTogether(t *testing.T) {
 	}
 	if commits < 3 || commits > 4 {
 		t.Errorf("%d commits", commits)
+	}
+}
+
+// A countdown that ran out under a hold before the site had a delay is raised with one commit.
+func TestTrashClockPausesUnderAHold(t *testing.T) {
+	const delay, held = 10 * time.Minute, 24*time.Hour + 14*time.Minute
+	entry := &catalog.Volume{ID: uuid.New(), Retained: 1, Trash: catalog.Trash{Name: "v"}}
+	start, clock, commits := time.Now(), trashClock{}, 0
+	for passed := time.Duration(0); passed <= held+delay; passed += time.Minute {
+		if passed == held {
+			entry.Retained = 0
+		}
+		due, _ := clock.observe(new(catalog.State), []*catalog.Volume{entry}, delay, start.Add(passed))
+		if remaining, ok := due[entry.ID]; ok {
+			entry.Trash.Remaining = remaining
+			commits++
+		}
+		if (entry.Trash.Remaining == 0) != (passed == held+delay) || commits > 3 {
+			t.Fatalf("%s are left after %s and %d commits", entry.Trash.Remaining, passed, commits)
+		}
 	}
 }

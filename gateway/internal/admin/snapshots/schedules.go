@@ -246,7 +246,9 @@ func (a *Service) wouldExpire(ctx context.Context, x catalog.Schedule) (names []
 	x.Volumes = new(a.opt.Catalog.State()).Covered(&x)
 	groups := groupsOf(x)
 	expired, errs := make([][]api.Snapshot, len(groups)), make([]error, len(groups))
-	fleet.ForAll(groups, parallel, func(i int, ids []uuid.UUID) { expired[i], errs[i] = a.group(ids).WouldExpire(ctx, x, time.Now()) })
+	fleet.ForAll(groups, parallel, func(i int, ids []uuid.UUID) {
+		expired[i], errs[i] = a.Scheduler.WouldExpire(ctx, a.group(ids), x, time.Now())
+	})
 	for _, s := range slices.Concat(expired...) {
 		names = append(names, s.Volume+"@"+s.Name)
 	}

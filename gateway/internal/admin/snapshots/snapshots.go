@@ -39,6 +39,7 @@ type Service struct {
 func (a *Service) Init(o Options) {
 	a.opt = o
 	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, ExtendHistory: a.extendHistory, Now: time.Now, Event: o.Events.Emit}
+	a.Scheduler.WholePeriods = o.Config.DeletionDelay > 0
 	o.Volumes.Go(func(ctx context.Context) { o.Volumes.FlattenDeep(ctx, a.FlattenVolume) })
 }
 
