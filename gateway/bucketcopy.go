@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/admission"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/objectstore"
@@ -26,6 +28,8 @@ type BucketCopy struct {
 	Verify bool
 	// At, unless it is zero, copies a versioned source as it was at that time.
 	At time.Time
+	// Force accepts a destination that another site uses.
+	Force bool
 
 	copier volumelog.Copier
 }
@@ -37,6 +41,8 @@ type CopyResult struct {
 	ObjectsPresent int64          `json:"objects_present"` // from an earlier run
 	Bytes          int64          `json:"bytes"`           // copied or compared
 	SiteRecords    int            `json:"site_records"`    // that were copied
+	// RecordError says that a site's record is damaged in the source or in the copy.
+	RecordError string `json:"record_error,omitempty"`
 }
 
 // CopiedVolume is the outcome for one volume.
@@ -95,6 +101,9 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 		return out, err
 	}
 	m.To = objectstore.WithRetry(to, objectstore.RetryOptions{})
+	if err := c.admit(ctx, ids); err != nil {
+		return out, fmt.Errorf("nothing was copied: %w", err)
+	}
 	done, err := m.RunOn(ctx, ids...)
 	if errors.Is(err, volumelog.ErrBadCopy) {
 		return out, fmt.Errorf("%w: check the order of the arguments, select other volumes with --volume, or use an empty destination", err)
@@ -117,7 +126,27 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 	if out.SiteRecords, err = records.CopyTo(ctx, m.To); err != nil {
 		return out, fmt.Errorf("the volumes were copied, but not the site's record; repeat the command: %w", buckets.Advised(err))
 	}
+	if len(volumes) == 0 {
+		if err := cmp.Or(checkSiteRecords(ctx, m.From), checkSiteRecords(ctx, m.To)); err != nil {
+			out.RecordError = err.Error()
+		}
+	}
 	return out, nil
+}
+
+// admit runs the admission check on behalf of the sites that the source holds.
+func (c *BucketCopy) admit(ctx context.Context, volumes []uuid.UUID) error {
+	if c.Force {
+		return nil
+	}
+	from := c.copier.From
+	sites, err := standby.RecordedSites(ctx, from)
+	if err != nil {
+		return buckets.Advised(err)
+	}
+	return admission.Check(ctx, c.copier.To, admission.Request{
+		Use: admission.Copy, Remedy: admission.CopyRemedy, Sites: sites, Source: from, SourceURL: from.URL(), Volumes: volumes,
+	})
 }
 
 // selectAt returns the volumes to copy. A full copy with At skips unfinished copies in the source,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -16,12 +17,14 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin/switchover"
+	"github.com/isergate/isergate/gateway/internal/admission"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -29,6 +32,7 @@ const (
 	parallelDrills  = 16
 	drillAttempts   = 3 // the running site's collection can cause a finding
 	drillMirrorWait = 30 * time.Second
+	drillRecordWait = 5 * time.Second // for a running site to record a new volume
 )
 
 // Drill takes the steps of a rebuild that write nothing. It needs no gateway, and only read access.
@@ -112,7 +116,41 @@ func HoldsSite(ctx context.Context, url string) bool {
 		return false
 	}
 	defer b.Close()
-	return standby.HasRecord(ctx, b)
+	sites, _ := standby.RecordedSites(ctx, b)
+	return len(sites) > 0
+}
+
+// AdmitNewSite returns an error with api.CodeConflict if a bucket holds a site or is a mirror. Any
+// other error means that the bucket could not be read.
+func AdmitNewSite(ctx context.Context, url string) error {
+	const remedy = `to add a node to that site, use "init --join", with --replace NODE if the node was reinstalled; ` +
+		`to rebuild the site or be its standby, add --key-file; for a separate site, use another prefix, or add --share-bucket`
+	b, err := openExisting(ctx, url, objectstore.Options{})
+	if api.CodeOf(err) == api.CodeNotFound { // a new directory
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer b.Close()
+	return admission.Check(ctx, b, admission.Request{Use: admission.NewSite, Remedy: remedy})
+}
+
+// CheckSiteRecords verifies the checksums of the site records in a bucket. It needs no master key.
+func CheckSiteRecords(ctx context.Context, url string) error {
+	b, err := openExisting(ctx, url, objectstore.Options{})
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	return checkSiteRecords(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{}))
+}
+
+func checkSiteRecords(ctx context.Context, b objectstore.Bucket) error {
+	err := standby.CheckRecords(ctx, b)
+	if errors.Is(err, standby.ErrRecordDamaged) {
+		return fmt.Errorf(`%w: "isergate recovery check" at that site stores it again; in a copy, delete the object and repeat the copy`, err)
+	}
+	return err
 }
 
 // Run returns an error only if it cannot read the site's record, or if ctx ends.
@@ -124,7 +162,9 @@ func (d *Drill) Run(ctx context.Context) (DrillResult, error) {
 	defer b.Close()
 	out := d.examine(ctx, counted{b, &d.read}, ring, record)
 	for _, m := range record.CarriedMirrors() {
-		if err := reachMirror(ctx, &m); err != nil {
+		if record.MirrorOf == "" && m.Source != b.URL() {
+			out.Warnings = append(out.Warnings, fmt.Sprintf("mirror %s belongs to %s, and a rebuild from a copy of that bucket leaves it out", m.Name, api.ReadableURLs(m.Source)))
+		} else if err := reachMirror(ctx, &m); err != nil {
 			out.Warnings = append(out.Warnings, fmt.Sprintf("mirror %s cannot be read from here: %s", m.Name, err))
 		}
 	}
@@ -164,9 +204,36 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 			out.Obstacles = append(out.Obstacles, "volume "+v.Name+": "+v.Error)
 		}
 	}
-	out.Warnings = append(out.Warnings, switchover.UnknownVolumes(ctx, b, r.AsSite(), &catalog.State{})...)
+	if unknown := switchover.UnknownVolumes(ctx, b, r.AsSite(), &catalog.State{}); len(unknown) > 0 {
+		missing, err := unrecorded(ctx, b, ring, r)
+		if err != nil {
+			out.Obstacles = append(out.Obstacles, "cannot tell whether the site's record is current: "+buckets.Advised(err).Error())
+		}
+		for _, v := range missing {
+			unknown = slices.DeleteFunc(unknown, func(text string) bool { return strings.Contains(text, v.ID.String()) })
+			out.Obstacles = append(out.Obstacles, fmt.Sprintf(`the site's record is older than volume %s, so a rebuild would lack `+
+				`its hosts and other recent changes: run "isergate recovery check" at the site`, v.Name))
+		}
+		out.Warnings = append(out.Warnings, unknown...)
+	}
 	out.Bytes = d.read.Bytes.Load()
 	return out
+}
+
+// unrecorded returns the volumes that show a record to be outdated, unless the site replaces it meanwhile.
+func unrecorded(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, r *standby.Record) ([]standby.Volume, error) {
+	missing, err := r.Unrecorded(ctx, b, nil)
+	if len(missing) == 0 {
+		return nil, err
+	}
+	if err := backoff.Sleep(ctx, drillRecordWait); err != nil {
+		return nil, err
+	}
+	now, err := standby.FindRecord(ctx, b, ring, r.Site.String(), uuid.Nil)
+	if err != nil || !now.Time.Equal(r.Time) {
+		return nil, err
+	}
+	return missing, nil
 }
 
 func (d *Drill) tryVolume(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, v standby.Volume) (DrilledVolume, error) {

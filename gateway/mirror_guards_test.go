@@ -140,7 +140,7 @@ func TestRepointRefusesALogThatGoesOnPastTheFork(t *testing.T) {
 		}
 		noError(t, errorOf(stranger.named("v1").Engine().Collect(ctx, cache.CollectOptions{})))
 		first := linkTo(t, site.link.Bucket)
-		wantCode(t, errorOf(stranger.RepointBucket(ctx, api.RepointBucket{From: foreign.url, To: first.url})), api.CodeConflict, "different history")
+		wantCode(t, errorOf(stranger.RepointBucket(ctx, api.RepointBucket{From: foreign.url, To: first.url, Force: true})), api.CodeConflict, "different history")
 		noError(t, site.named("v1").Engine().CheckOwner(ctx))
 	})
 }

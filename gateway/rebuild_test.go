@@ -274,7 +274,7 @@ func TestRecordCostFollowsChange(t *testing.T) {
 			p.store(byte(i))
 			time.Sleep(6 * time.Minute)
 		}
-		if n := requests.Swap(0); n != 1 {
+		if n := requests.Swap(0); n != 2 { // the hourly listing and read
 			t.Errorf("%d requests in 72 minutes of writes", n)
 		}
 		for i := range 20 {

@@ -114,7 +114,7 @@ func TestRecoveryCheckFindsLosses(t *testing.T) {
 func TestRecoveryCheckNamesWritesAwaitingUpload(t *testing.T) {
 	simulated(t, func(t *testing.T) {
 		site, _ := checkedSite(t)
-		time.Sleep(time.Second)
+		time.Sleep(recordDelay)
 		site.link.beforePut(func(string) error { return objectstore.ErrTransient })
 		for _, pending := range []bool{false, true} {
 			for _, c := range site.wantRecovery(api.RecoveryProved, api.RecoveryProved) {

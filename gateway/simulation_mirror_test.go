@@ -64,6 +64,7 @@ func mirrorActions() []simAction {
 				t.as("removeMirror").did(t.api.RemoveMirror(t.ctx, t.mirror().Name))
 			}
 			r := api.RepointBucket{From: t.home().url, To: t.otherBucket(t.home()).url, Verify: t.chance(0.5)}
+			r.Force = t.seed%3 != 0
 			defer t.noteFences(t.bucketAt(r.To))()
 			t.did(errorOf(t.api.RepointBucket(t.ctx, r)), r)
 		}},

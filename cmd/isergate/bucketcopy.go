@@ -66,6 +66,9 @@ volumes includes the site's record, for "isergate recovery rebuild".
 					c.warn("volume %s: left out %s beyond the end of the log, which is normal during uploads", v.UUID, units.Count(int64(v.LeftOut), "object"))
 				}
 			}
+			if result.RecordError != "" {
+				err = errors.Join(err, errors.New(result.RecordError))
+			}
 			return err
 		}),
 	}
@@ -73,6 +76,7 @@ volumes includes the site's record, for "isergate recovery rebuild".
 	flags, to := cmd.Flags(), &job.Destination
 	flags.StringArrayVar(&volumes, "volume", nil, "copy only the volume with this `UUID`; repeat it for several, and for a clone's ancestors")
 	flags.BoolVar(&job.Verify, "verify", false, "also compare the content of objects that are already in the destination")
+	flags.BoolVar(&job.Force, "force", false, "accept a destination that another site uses")
 	flags.BoolVar(&to.SingleWriter, "single-writer", false, "accept a destination without conditional writes")
 	flags.StringVar(&to.Upload.StorageClass, "storage-class", "", "S3 storage class of the copied objects")
 	flags.StringVar(&to.Upload.SSE, "sse", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")

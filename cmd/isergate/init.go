@@ -37,7 +37,7 @@ type setup struct {
 	assignments                                   []string
 	ports                                         map[string]*uint16 // by listener
 	keys                                          api.MirrorCredentials
-	witness                                       bool
+	witness, shareBucket                          bool
 
 	shared  gateway.SiteSetup // empty for the first node of a new site
 	origin  string            // of shared
@@ -68,7 +68,7 @@ func (c *cli) initNode() *cobra.Command {
 With --bucket, it sets up the first node of a site, with a new master key and certificate authority.
 With --join, it fetches the settings and keys from a running node, and joins its cluster at the first start.
 With --bucket and --key-file, it reads those of a lost site from the bucket, for "isergate recovery rebuild".
-Without these flags, it asks.
+Without these flags, it asks. It refuses to set up a new site in the bucket prefix of another.
 
 It also records the mount points of the directories: the node does not start while one is unmounted.
 If a check fails, it leaves no files. It overwrites nothing: existing keys are used, and the package's
@@ -121,6 +121,7 @@ func (c *cli) newSetup(flags *pflag.FlagSet) *setup {
 	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
 	flags.StringArrayVar(&s.assignments, "set", nil, "set any configuration key, as `KEY=VALUE`; may be repeated")
 	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
+	flags.BoolVar(&s.shareBucket, "share-bucket", false, "set up a new site although another site uses the bucket prefix")
 	for _, f := range keyFlags {
 		flags.String(f.flag, f.value, f.usage)
 	}
@@ -199,6 +200,9 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	if err := s.checkMachine(ctx, &settings, file); err != nil {
 		return err
 	}
+	if err := s.admit(ctx, settings.Bucket.URL); err != nil {
+		return fmt.Errorf("nothing was configured: %w", err)
+	}
 	if err := s.ensure("isergate.yaml"+config.MountsSuffix, gateway.MountsFileText(&settings), 0o644); err != nil {
 		return err
 	}
@@ -258,10 +262,9 @@ func (s *setup) readDirectory() error {
 	return nil
 }
 
-// readRecorded gets the settings of the site in the bucket for --key-file. Without that flag, it warns
-// that there is such a site.
+// readRecorded gets the settings of the site in the bucket for --key-file.
 func (s *setup) readRecorded(ctx context.Context) error {
-	if s.origin != "" {
+	if s.origin != "" || s.masterKeys == (config.Encryption{}) {
 		return nil
 	}
 	_, own, err := s.document()
@@ -270,12 +273,6 @@ func (s *setup) readRecorded(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 4*doctor.Timeout)
 	defer cancel()
-	if s.masterKeys == (config.Encryption{}) {
-		if gateway.HoldsSite(ctx, own.Bucket.URL) {
-			s.warn("the bucket holds another site. To add a node to it, use --join instead; to rebuild it, add --key-file")
-		}
-		return nil
-	}
 	recorded, err := gateway.ReadSiteSetup(ctx, own.Bucket.URL, s.masterKeys, s.site)
 	if api.CodeOf(err) == api.CodeNotFound && s.site == "" {
 		s.warn("the bucket holds no site record, so this node gets the default settings. If you are rebuilding a site, check the URL and its prefix")
@@ -283,6 +280,17 @@ func (s *setup) readRecorded(ctx context.Context) error {
 	}
 	s.shared, s.origin = recorded, "the site in the bucket"
 	return err
+}
+
+// admit refuses a new site in another's bucket. It follows checkMachine, which explains an unusable bucket.
+func (s *setup) admit(ctx context.Context, url string) error {
+	isNew := s.origin == "" && s.masterKeys == (config.Encryption{})
+	if !isNew || s.shareBucket {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*doctor.Timeout)
+	defer cancel()
+	return gateway.AdmitNewSite(ctx, url)
 }
 
 // checkMachine runs the checks of "isergate doctor".

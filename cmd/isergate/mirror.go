@@ -113,7 +113,7 @@ The first copy downloads all volumes from their bucket. The command says how muc
 	}
 	settings := mirrorFlags(cmd, units.FormatDuration(api.DefaultMirrorDelay))
 	cmd.Flags().StringVar(&r.Source, "from", "", "`URL` of the bucket to copy, if it is not that of new volumes")
-	cmd.Flags().BoolVar(&r.Force, "force", false, "add the bucket although another running site mirrors to it")
+	cmd.Flags().BoolVar(&r.Force, "force", false, "add the bucket although another site uses it")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) (err error) {
 		r.Name, r.URL = args[0], args[1]
 		if r.ChangeMirror, err = settings(); err != nil {

@@ -196,6 +196,11 @@ func (c *cli) bucket() *cobra.Command {
 			if verify && len(refused) > 0 {
 				return fmt.Errorf("%s cannot be restored: %s", units.Count(len(refused), "volume"), list(refused))
 			}
+			if verify && at.IsZero() { // a drill reads a past record, without a second listing of all versions
+				if err := gateway.CheckSiteRecords(ctx, args[0]); err != nil {
+					return err
+				}
+			}
 			return c.checkAuthenticated(volumes, keys != config.Encryption{}, verify)
 		}),
 	}

@@ -24,7 +24,7 @@ node becomes the first of a new one; add the others afterwards.
 
 This takes the volumes away from the former site, and loses the writes that it had not uploaded. It is
 refused while that site goes on uploading. It serves all that it can, names the rest, and can be repeated.
-For a test, use "isergate recovery drill".`,
+A rebuild from a copy of the bucket leaves the site's mirrors out. For a test, use "isergate recovery drill".`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
 			rebuild := func() (api.Promoted, error) {
 				defer c.progress(func() string { return "rebuild: checking that the site has stopped, and taking its volumes over" })()

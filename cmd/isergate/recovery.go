@@ -19,7 +19,8 @@ const parallelRecoveryChecks = 8
 func (c *cli) recovery() *cobra.Command {
 	check := &cobra.Command{
 		Use: "check [VOLUME...]", Short: "Open volumes from the bucket and each mirror, and compare samples", Args: cobra.ArbitraryArgs,
-		Long: `Check the named volumes, or all. No bucket is changed. The exit code is 1 if a check fails or is inconclusive.`,
+		Long: `Check the named volumes, or all, and the site's record. A damaged or outdated record is stored again; nothing
+else is changed. The exit code is 1 if a check fails or is inconclusive.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, names []string) error {
 			all, err := volumesToCheck(ctx, node, names)
 			if err != nil {

@@ -50,6 +50,7 @@ depends on the old bucket, such as another site's volume. Resolve these before y
 	}
 	cmd.Flags().StringVar(&r.From, "from", "", "bucket `URL` that the volumes use now, as shown by \"isergate status\"")
 	cmd.Flags().StringVar(&r.To, "to", "", "`URL` of the copy")
+	cmd.Flags().BoolVar(&r.Force, "force", false, "accept a destination that another site uses")
 	cmd.Flags().BoolVar(&r.Verify, "verify", false, "read all data in the copy and check its checksums, not only headers and sizes")
 	_ = cmd.MarkFlagRequired("from")
 	_ = cmd.MarkFlagRequired("to")

@@ -20,6 +20,8 @@ type RepointBucket struct {
 	From   string `json:"from"`
 	To     string `json:"to"`
 	Verify bool   `json:"verify"` // read all data in the copy, not only headers and sizes
+	// Force accepts a destination that another site uses.
+	Force bool `json:"force,omitempty"`
 }
 
 // RepointStep is one step of a RepointBucket request for one volume.

@@ -38,6 +38,7 @@ const (
 	ReasonTargetInUse       Reason = "target_in_use"
 	ReasonNodeInUse         Reason = "node_in_use"
 	ReasonMirrorInUse       Reason = "mirror_in_use"
+	ReasonBucketInUse       Reason = "bucket_in_use"
 	ReasonImportUnfinished  Reason = "import_unfinished"
 	ReasonVolumeWritten     Reason = "volume_written"
 	ReasonOtherSource       Reason = "other_source"

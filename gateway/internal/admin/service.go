@@ -108,7 +108,7 @@ func New(o Options) (*Service, *Parts) {
 	p.Volumes.Init(volumes.Options{Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores})
 	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices, BuildOverview: p.Report.BuildOverview})
 	p.Images.Init(images.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Snapshots: &p.Snapshots})
-	p.Recovery.Init(recovery.Options{Node: o.Node, Mirrors: o.Mirrors, Ledger: o.Ledger})
+	p.Recovery.Init(recovery.Options{Node: o.Node, Mirrors: o.Mirrors, Ledger: o.Ledger, VerifyRecord: p.Switchover.VerifyRecord})
 	p.Hosts.Init(hosts.Options{
 		Node: o.Node, Frontend: o.Frontend, Paths: a.paths, OwnPortals: a.ownPortals, ClusterSessions: p.Report.ClusterSessions, Snapshots: &p.Snapshots,
 	})
@@ -118,12 +118,12 @@ func New(o Options) (*Service, *Parts) {
 	})
 	p.Stores.Init(stores.Options{
 		Node: o.Node, Mirrors: o.Mirrors, Repoint: o.Repoint, Keys: o.Keys, ReloadKeys: o.ReloadKeys,
-		BuildOverview: p.Report.BuildOverview, Standby: &p.Switchover,
+		BuildOverview: p.Report.BuildOverview, Standby: &p.Switchover, Identity: a.identity,
 	})
 	p.Switchover.Init(switchover.Options{
 		Node: o.Node, Engine: o.Engine, Mirrors: o.Mirrors, Ledger: o.Ledger, Keys: o.Keys, Current: o.Current, VolumeVerbs: &p.Volumes,
 		SiteConfig: &p.SiteConfig, AdmitMirror: p.Stores.AdmitMirror, FenceVolume: p.Hosts.FenceVolume, ClusterSessions: p.Report.ClusterSessions,
-		Identity: a.identity, Setup: o.Setup,
+		Identity: a.identity, Setup: o.Setup, AdmitTakeOver: p.Stores.AdmitTakeOver,
 	})
 	p.Report.Init(report.Options{
 		Node: o.Node, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,

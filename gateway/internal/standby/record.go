@@ -89,15 +89,24 @@ func (r *Record) String() string {
 
 // AsSite returns the record as a promotion reads a configuration.
 func (r *Record) AsSite() *Site {
-	return &Site{Config: r.Config, Term: r.Publishes, Claimed: r.Publishes}
+	return &Site{Config: r.Config, Term: r.Publishes, Claimed: r.Publishes, Record: r}
 }
 
 func recordName(site uuid.UUID) string { return recordPrefix + site.String() }
 
-// HasRecord makes one request, without retries. It returns false if that fails.
-func HasRecord(ctx context.Context, b objectstore.Bucket) bool {
-	found, _ := b.List(ctx, volumelog.SitePrefix+recordPrefix, "", 1)
-	return len(found) > 0
+// RecordedSites returns the sites that have a record in a bucket. It needs no master key.
+func RecordedSites(ctx context.Context, b objectstore.Bucket) ([]uuid.UUID, error) {
+	l, err := list(ctx, b)
+	return l.sites(), err
+}
+
+func (l listing) sites() (ids []uuid.UUID) {
+	for _, name := range slices.Sorted(maps.Keys(l.ofNodes(recordPrefix, recordTerm))) {
+		if id, err := uuid.Parse(strings.TrimPrefix(name, recordPrefix)); err == nil {
+			ids = append(ids, id)
+		}
+	}
+	return ids
 }
 
 // ReadRecords returns the readable record of each site in a bucket, and the errors of the others.

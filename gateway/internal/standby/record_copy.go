@@ -17,7 +17,7 @@ const maxSealed = 32 << 20
 // master key. Each keeps its key, because its encryption is bound to that.
 type SealedRecords map[volumelog.SiteKey][]byte
 
-// ReadSealed reads the records of a bucket that may be in use.
+// ReadSealed reads the intact records of a bucket that may be in use.
 func ReadSealed(ctx context.Context, b objectstore.Bucket) (all SealedRecords, err error) {
 	for range 3 {
 		if all, err = readSealed(ctx, b); !errors.Is(err, objectstore.ErrNotFound) { // replaced since the listing
@@ -34,6 +34,11 @@ func readSealed(ctx context.Context, b objectstore.Bucket) (SealedRecords, error
 	}
 	all := SealedRecords{}
 	for _, key := range l.ofNodes(recordPrefix, recordTerm) {
+		if err := checkSealed(ctx, b, key); errors.Is(err, objectstore.ErrCorrupt) {
+			continue // it would hide an intact record in the copy
+		} else if err != nil {
+			return nil, err
+		}
 		if all[key], err = b.Get(ctx, key.String(), maxSealed); err != nil {
 			return nil, err
 		}

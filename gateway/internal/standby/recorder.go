@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	recheckEvery = time.Hour       // between two listings that look for an unchanged record
+	recheckEvery = time.Hour       // between two reads of an unchanged record
 	refusedAfter = 5 * time.Minute // until a store that refuses the record is a problem
 	markAttempts = 3               // in a bucket that the site has left, and that may be lost
 )
@@ -38,6 +38,8 @@ type RecorderOptions struct {
 type Recorder struct {
 	opt RecorderOptions
 	p   *Publisher
+
+	verified sync.Map // a *verification by URL
 
 	mu       sync.Mutex // guards copies, their fields below turn, and reported
 	copies   map[Destination]*recordCopy
@@ -129,7 +131,7 @@ func (r *Recorder) current(responsible bool) (current, left []*recordCopy) {
 func (r *Recorder) reportLocked(current []*recordCopy) {
 	i := slices.IndexFunc(current, func(c *recordCopy) bool { return !c.refused.IsZero() && time.Since(c.refused) >= refusedAfter })
 	if i >= 0 && !r.reported {
-		r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(current[i].URL), explain(current[i])))
+		r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(current[i].URL), explain(current[i].URL, current[i].err)))
 	} else if i < 0 && r.reported {
 		r.opt.Event("info", "site_record_stored", uuid.Nil, "the site's record is no longer refused")
 	}
@@ -137,28 +139,57 @@ func (r *Recorder) reportLocked(current []*recordCopy) {
 }
 
 // explain leaves out the store's own words, which may quote a mirror's access key.
-func explain(c *recordCopy) string {
-	if errors.Is(c.err, errSetup) {
-		return c.err.Error()
+func explain(url string, err error) string {
+	if errors.Is(err, errSetup) || errors.Is(err, volumelog.ErrKeyMissing) {
+		return err.Error()
 	}
-	location, _ := objectstore.ParseURL(c.URL) // it has been opened
-	return location.Explain(c.err)
+	location, _ := objectstore.ParseURL(url) // it has been opened
+	return location.Explain(err)
+}
+
+// copyAt returns the state of the record in a bucket, or nil if the site keeps none there. Only the
+// coordinator remembers it.
+func (r *Recorder) copyAt(url string) *recordCopy {
+	all := r.p.source.Destinations()
+	i := slices.IndexFunc(all, func(d Destination) bool { return d.URL == url })
+	if i < 0 || !records(new(r.p.source.State())) {
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return cmp.Or(r.copies[all[i]], &recordCopy{Destination: all[i], turn: make(chan struct{}, 1)})
+}
+
+// storeNow writes the record even if it has not changed.
+func (r *Recorder) storeNow(ctx context.Context, c *recordCopy) (err error) {
+	for range 3 {
+		if err = r.round(ctx, c, true); !errors.Is(err, volumelog.ErrSiteKeyTaken) { // by another node
+			break
+		}
+	}
+	return err
+}
+
+// StoreAll writes the record to each bucket and mirror now, on any node.
+func (r *Recorder) StoreAll(ctx context.Context) error {
+	for _, d := range r.p.source.Destinations() {
+		if c := r.copyAt(d.URL); c != nil {
+			if err := r.storeNow(ctx, c); err != nil && !errors.Is(err, errSetup) {
+				return fmt.Errorf("cannot store the site's record in %s: %s", api.ReadableURLs(d.URL), explain(d.URL, err))
+			}
+		}
+	}
+	return nil
 }
 
 // Store writes the record to the bucket at url now, on any node, and then deletes that of a site which
 // this one has taken over.
 func (r *Recorder) Store(ctx context.Context, url string, former uuid.UUID) error {
-	all := r.p.source.Destinations()
-	i := slices.IndexFunc(all, func(d Destination) bool { return d.URL == url })
-	if i < 0 {
+	c := r.copyAt(url)
+	if c == nil || len(r.p.Config(new(r.p.source.State()), c.Destination).Volumes) == 0 {
 		return nil
 	}
-	c := &recordCopy{Destination: all[i], turn: make(chan struct{}, 1)}
-	err := r.round(ctx, c, true)
-	if errors.Is(err, volumelog.ErrSiteKeyTaken) { // by the coordinator
-		err = r.round(ctx, c, true)
-	}
-	if err != nil || c.stored == nil || former == c.stored.Site {
+	if err := r.storeNow(ctx, c); err != nil || former == r.opt.Identity().Site {
 		return err
 	}
 	b, err := r.p.source.Open(ctx, c.Destination)
@@ -217,6 +248,9 @@ func (r *Recorder) round(ctx context.Context, c *recordCopy, now bool) error {
 	if !now && (unchanged || time.Now().Before(c.retry)) {
 		return nil
 	}
+	if now {
+		c.key, c.listed = volumelog.SiteKey{}, time.Time{}
+	}
 	reachable, err := r.update(ctx, c, &state, masterKey)
 	if c.revision, c.compared = state.Revision, time.Now(); err == nil {
 		c.failures, c.masterKey = 0, masterKey
@@ -251,8 +285,16 @@ func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.Sta
 		return false, err
 	}
 	name := recordName(r.opt.Identity().Site)
-	if c.listed = time.Now(); same && l.newest(name) == c.key {
-		return true, incomplete
+	if same && c.key.Term != 0 && l.newest(name) == c.key {
+		switch err := c.key.Read(ctx, b, new(Record), r.p.keys); {
+		case err == nil:
+			c.listed = time.Now()
+			return true, incomplete
+		case errors.Is(err, objectstore.ErrTransient), ctx.Err() != nil:
+			return false, err
+		case !errors.Is(err, objectstore.ErrNotFound):
+			r.reportDamage(c.Destination)
+		}
 	}
 	if err := r.p.source.Refresh(); err != nil {
 		return false, err
@@ -271,7 +313,7 @@ func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.Sta
 		c.listed = time.Time{} // the request may have taken effect
 		return true, err
 	}
-	c.stored, c.masterKey = record, masterKey
+	c.stored, c.masterKey, c.listed = record, masterKey, time.Now()
 	return true, incomplete
 }
 

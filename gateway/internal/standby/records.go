@@ -259,8 +259,9 @@ func NewestClaim(ctx context.Context, b objectstore.Bucket) (term uint64, by uui
 // Site is the newest configuration in a bucket.
 type Site struct {
 	Config
-	Term    uint64 // in which it was published
-	Claimed uint64 // the highest term; it is above Term during a promotion
+	Term    uint64  // in which it was published
+	Claimed uint64  // the highest term; it is above Term during a promotion
+	Record  *Record // that it was read from, in a rebuild
 }
 
 // Read returns the newest configuration, or ErrNotPublished.

@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/meter"
@@ -33,6 +34,10 @@ import (
 const (
 	watermarkWait = 5 * time.Second // for a new owner to compare a mirror with its source
 	maxDetail     = 500             // characters
+
+	// For how long one read of the site's record serves the checks of further volumes.
+	requestedRecordAge = 5 * time.Second
+	automaticRecordAge = time.Hour
 )
 
 // Options of a Service.
@@ -40,6 +45,8 @@ type Options struct {
 	*base.Node
 	Mirrors *mirrors.Service
 	Ledger  *health.Ledger
+	// VerifyRecord is standby.Recorder.Verify.
+	VerifyRecord func(ctx context.Context, url string, maxAge time.Duration) error
 }
 
 // Service implements api.RecoveryService.
@@ -66,7 +73,7 @@ func (a *Service) CheckRecovery(ctx context.Context, name string) (api.VolumeRec
 	if err != nil {
 		return api.VolumeRecovery{}, err
 	}
-	checks, err := a.check(meter.WithOnce(ctx), v, math.MaxInt64)
+	checks, err := a.check(meter.WithOnce(ctx), v, math.MaxInt64, requestedRecordAge)
 	return api.VolumeRecovery{UUID: v.ID.String(), Name: v.Name(), Checks: checks}, err
 }
 
@@ -85,7 +92,7 @@ func checkable(v *volume.Volume) error {
 
 // check tries each source with up to limit requests, and records the results. It returns them even
 // if they cannot be recorded, as below format level 5.
-func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]api.RecoveryCheck, error) {
+func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64, recordAge time.Duration) ([]api.RecoveryCheck, error) {
 	engine, err := v.Served()
 	if err = cmp.Or(err, checkable(v)); err != nil {
 		return nil, err
@@ -93,7 +100,11 @@ func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]a
 	state, entry := a.opt.Catalog.State(), v.Entry()
 	checks := a.opt.Ledger.Recovery(&state, entry)
 	for i, last := range checks {
-		checks[i] = a.checkSource(meter.WithJob(ctx, meter.Recovery), engine, last, limit)
+		ctx, url := meter.WithJob(ctx, meter.Recovery), entry.Bucket
+		if m := state.Mirror(last.Mirror); m != nil {
+			url = m.URL
+		}
+		checks[i] = a.checkSource(ctx, engine, last, limit, func() error { return a.opt.VerifyRecord(ctx, url, recordAge) })
 	}
 	if err := cmp.Or(ctx.Err(), checkable(v)); err != nil || rules.Require(&state, rules.RecoveryRecords) != nil {
 		return checks, err
@@ -106,7 +117,7 @@ func (a *Service) check(ctx context.Context, v *volume.Volume, limit int64) ([]a
 	})
 }
 
-func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.RecoveryCheck, limit int64) api.RecoveryCheck {
+func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.RecoveryCheck, limit int64, verifyRecord func() error) api.RecoveryCheck {
 	c := api.RecoveryCheck{Mirror: last.Mirror, Result: api.RecoveryEmpty, Checked: time.Now().UTC(), Proved: last.Proved}
 	pending := v.Status().DirtyBytes
 	uploaded := v.Uploaded().Receipt(v.ID())
@@ -126,12 +137,15 @@ func (a *Service) checkSource(ctx context.Context, v *cache.Volume, last api.Rec
 		b.Bucket, explain = m.To, func(err error) string { return a.opt.Mirrors.Explain(m, err) }
 		trial, err = tryMirror(ctx, v, m, b, !last.Proved.IsZero())
 	}
+	if err == nil {
+		err, explain = verifyRecord(), error.Error
+	}
 	c.Sampled, c.Compared, c.Requests = trial.Sampled, trial.Compared, min(b.requests.Load(), limit)
 	switch {
 	case err == nil:
 		c.Result, c.Proved, c.Detail = api.RecoveryProved, c.Checked, exceptions(pending, trial.AcceptedLoss)
 		return c
-	case errors.Is(err, cache.ErrNotRestorable), errors.Is(err, objectstore.ErrNoBucket):
+	case errors.Is(err, cache.ErrNotRestorable), errors.Is(err, objectstore.ErrNoBucket), errors.Is(err, standby.ErrRecordDamaged):
 		c.Result = api.RecoveryFailed
 	default:
 		c.Result = api.RecoveryInconclusive

@@ -36,7 +36,7 @@ func (a *Service) Run(ctx context.Context) {
 			if !v.Copy.Assigned() || !slices.ContainsFunc(a.opt.Ledger.Recovery(&state, entry), isDue) {
 				continue
 			}
-			checks, err := a.check(ctx, v, maxRequests)
+			checks, err := a.check(ctx, v, maxRequests, automaticRecordAge)
 			if err != nil && checks != nil && ctx.Err() == nil {
 				a.opt.Logger.Warn("cannot record a recovery check; it will be repeated", "volume", entry.Name, "err", err)
 			}

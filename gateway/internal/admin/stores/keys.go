@@ -182,6 +182,9 @@ func (a *Service) RotateKeys(ctx context.Context) (api.Keys, error) {
 	if err := a.awaitMirroredKeys(ctx); err != nil {
 		return api.Keys{}, err
 	}
+	if err := a.opt.Standby.StoreRecords(ctx); err != nil {
+		return api.Keys{}, api.Errorf(api.CodeUnavailable, "a rebuild may still need the old key, so keep it and retry: %w", err)
+	}
 	return a.Keys(ctx)
 }
 

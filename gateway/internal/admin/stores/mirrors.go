@@ -20,6 +20,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -33,7 +34,9 @@ type Options struct {
 	Keys          *volumelog.KeyRing
 	ReloadKeys    func(context.Context) error
 	BuildOverview func(ctx context.Context) api.Overview
+	Identity      func() standby.Identity
 	Standby       interface {
+		StoreRecords(ctx context.Context) error
 		RedirectStandby(ctx context.Context, from, to string) []string
 		AbandonStandby(ctx context.Context, removed *catalog.Mirror)
 	}

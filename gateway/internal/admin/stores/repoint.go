@@ -3,6 +3,7 @@ package stores
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
@@ -13,6 +14,12 @@ func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 	if err := a.opt.Fleet.Ready(); err != nil {
 		return api.Repointed{}, err
 	}
+	if !r.Force {
+		if err := a.admitRepoint(ctx, r); err != nil {
+			return api.Repointed{}, fmt.Errorf("nothing was switched: %w", err)
+		}
+	}
+	r.Force = false // the steps go to nodes that may not know the field
 	done, err := a.opt.Repoint.RepointBucket(ctx, r)
 	if from, _ := objectstore.ParseURL(r.From); err == nil {
 		err = a.moveMirrors(from.String(), done.Bucket)

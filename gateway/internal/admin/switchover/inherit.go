@@ -16,14 +16,14 @@ import (
 )
 
 // inherit adds the parts of a site that an export lacks. It precedes the LUNs, and may be repeated.
-func (a *Service) inherit(ctx context.Context, site *standby.Site, url string) (warnings []string, _ error) {
+func (a *Service) inherit(ctx context.Context, site *standby.Site, mirrors []catalog.Mirror, url string) (warnings []string, _ error) {
 	var removed []string
 	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
 		for _, h := range site.LUNHistories {
 			s.InheritLUNHistory(h)
 		}
 		if site.Private != nil && s.Standby.Home == "" { // a site that cancels its handover still has them
-			warnings = append(inheritTokens(s, site.Private.Tokens), a.inheritMirrors(s, site.CarriedMirrors(), url)...)
+			warnings = append(inheritTokens(s, site.Private.Tokens), a.inheritMirrors(s, mirrors, url)...)
 		}
 		removed = removeOwnACLs(s, site)
 		return nil

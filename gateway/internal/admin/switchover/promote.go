@@ -82,6 +82,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		err = a.claim(ctx, bucket, role)
 	}
 	t := takeover{Service: a, bucket: bucket, role: role, site: site, resumed: resumed, force: r.Force}
+	if err == nil && site.Record != nil {
+		err = t.addUnrecorded(ctx, &out)
+	}
 	if err == nil {
 		err = t.run(ctx, &out)
 	}
@@ -89,8 +92,12 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		return out, err
 	}
 	var imported api.Imported
-	inherited, err := a.inherit(ctx, site, url)
-	if out.Warnings = append(out.Warnings, inherited...); err == nil {
+	mirrors, leftOut := t.admitMirrors(ctx)
+	if err := ctx.Err(); err != nil {
+		return out, err
+	}
+	inherited, err := a.inherit(ctx, site, mirrors, url)
+	if out.Warnings = slices.Concat(out.Warnings, leftOut, inherited); err == nil {
 		imported, err = a.opt.SiteConfig.Import(ctx, api.ImportConfig{Export: site.Export, SkipMissing: true}, site.Secrets, true)
 	}
 	if err != nil {

@@ -92,6 +92,11 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 	if record.IsCluster() && !self.IsCluster() && !r.Standalone {
 		return was, rules.Conflict(`the site was a cluster: run "isergate cluster init" first, or add --standalone, which lowers the policy quorum to local`).Because(api.ReasonNotMember)
 	}
+	if !force {
+		if err := a.checkMirrorsQuiet(ctx, record, url); err != nil {
+			return was, err
+		}
+	}
 	claimed, _, err := standby.NewestClaim(ctx, b)
 	if err != nil {
 		return was, errBucket(err)
@@ -100,8 +105,8 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 	return next, a.changeRole(was, next, nil)
 }
 
-// checkStopped refuses a site that may go on writing, or that has left the bucket. An idle site looks
-// like a lost one.
+// checkStopped refuses a site that may go on writing, or that has left the bucket. Here an idle site
+// looks like a lost one.
 func checkStopped(ctx context.Context, b objectstore.Bucket, r *standby.Record) error {
 	if r.MovedTo != "" {
 		return rules.Conflict("the site has moved its volumes to %s, so this bucket is outdated: use that one, or if it is lost, add --force", api.ReadableURLs(r.MovedTo))
@@ -150,6 +155,30 @@ func (a *Service) siteToPromote(ctx context.Context, b objectstore.Bucket, role 
 		return nil, err
 	}
 	return r.AsSite(), nil
+}
+
+// addUnrecorded has a rebuild also restore the volumes that are newer than the record.
+func (t *takeover) addUnrecorded(ctx context.Context, out *api.Promoted) error {
+	search, cancel := context.WithTimeout(ctx, scanWait)
+	defer cancel()
+	var own []uuid.UUID
+	if t.resumed { // it may have fenced a volume without listing it
+		own = t.standbyNodes(false)
+	}
+	found, err := t.site.Record.Unrecorded(search, t.bucket, own)
+	if err != nil || len(found) == 0 { // UnknownVolumes names what is left out
+		return ctx.Err()
+	}
+	var names []string
+	for _, v := range found {
+		names = append(names, v.Name)
+	}
+	site := *t.site
+	site.Volumes = slices.Concat(site.Volumes, found)
+	t.site, t.unrecorded = &site, found
+	out.Warnings = append(out.Warnings, fmt.Sprintf("the site's record of %s is outdated, and lacks %s: attach what was restored, "+
+		"and repeat all later changes, such as revoking tokens", site.Record.Time.Format(time.RFC3339), units.Names("volume", names)))
+	return nil
 }
 
 // finishRebuild puts this site's record in the place of the former one.

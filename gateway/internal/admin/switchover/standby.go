@@ -47,6 +47,7 @@ type Options struct {
 	Identity        func() standby.Identity
 	Setup           func() (sitesetup.Setup, error)
 	AdmitMirror     func(s *catalog.State, entry *catalog.Mirror) error
+	AdmitTakeOver   func(ctx context.Context, entry *catalog.Mirror, remedy string) error
 	FenceVolume     func(ctx context.Context, name string) error
 	ClusterSessions func(ctx context.Context) (api.Gathered[api.Session], error)
 }
@@ -91,6 +92,14 @@ func (a *Service) Run(ctx context.Context) {
 	a.follower.Run(ctx)
 	all.Wait()
 }
+
+// VerifyRecord is standby.Recorder.Verify.
+func (a *Service) VerifyRecord(ctx context.Context, url string, maxAge time.Duration) error {
+	return a.recorder.Verify(ctx, url, maxAge)
+}
+
+// StoreRecords is standby.Recorder.StoreAll.
+func (a *Service) StoreRecords(ctx context.Context) error { return a.recorder.StoreAll(ctx) }
 
 // Undecided returns the IDs of the problems that Health cannot rule out yet.
 func (a *Service) Undecided() []string {

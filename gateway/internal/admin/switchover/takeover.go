@@ -34,6 +34,8 @@ type takeover struct {
 	reports standby.Reports
 	resumed bool // an earlier attempt may have restored volumes
 	force   bool
+
+	unrecorded []standby.Volume // in site, but not in its export
 }
 
 // planned reports whether the site has handed over, or this site cancels its own handover.
@@ -139,6 +141,9 @@ func (t *takeover) unknownLosses() map[string]bool {
 	all, fenced := map[string]bool{}, t.site.MirrorOf == "" && t.site.MovedTo == ""
 	for _, v := range t.site.Export.Volumes {
 		all[v.UUID] = !t.planned() && (!fenced || v.Policy.Ack != cache.Object.String() || v.Policy.OnUnmet == cache.Degrade.String())
+	}
+	for _, v := range t.unrecorded {
+		all[v.ID.String()] = true
 	}
 	return all
 }
