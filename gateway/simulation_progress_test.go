@@ -193,14 +193,11 @@ func (t simTurn) writeAndRead() error {
 		return err
 	}
 	defer x.session.close()
-	t.serial++
-	if err := x.disk.write(0, stampedBlock(t.serial), true); err != nil {
+	w := t.planWrite(0, 1)
+	if err := t.writeChecked(x, w); err != nil {
 		t.failf("no progress: a write to %s fails: %v", t.c, err)
 	}
-	t.c.change(true, func(image modelImage) modelImages {
-		image[0] = t.serial
-		return modelImages{image}
-	})
+	t.c.change(true, w.effect)
 	if err := x.session.reconnect(t.portalNode(t.site)); err != nil {
 		return err
 	}
