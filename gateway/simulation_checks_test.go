@@ -91,7 +91,8 @@ func (t simTurn) checkUploaded(c *modelCopy) {
 
 // checkDisk reads a volume or snapshot through its gateway.
 func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
-	excused := c.mayFail() || len(c.site.outages) > 0
+	twoNodesOut := len(c.site.drained) > 0 && c.site.impaired()
+	excused := c.mayFail() || len(c.site.outages) > 0 || twoNodesOut
 	err := s.persist(c.site, either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) (err error) {
 		defer func() { endPass(ctx, client, c.id, err) }()
 		return client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
@@ -108,8 +109,9 @@ func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (g
 	case err != nil && !excused && !c.mayFail():
 		s.failf("%s%s at %s is unreadable: %v", c.name, suffix, c.site.name, err)
 	case err != nil && s.recommended && !c.mayFail():
-		s.tracef("%s: the outages end, and a read is repeated", c.site.name)
+		s.tracef("%s: the faults end, and a read is repeated", c.site.name)
 		c.site.endOutages()
+		s.start(c.site)
 		return s.checkDisk(c, suffix, want)
 	case err != nil:
 		s.counts["reads that a fault explains"]++

@@ -2,8 +2,10 @@ package gateway
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // An excuse names the disaster or mistake in the model that prevents progress until an operator
@@ -46,9 +48,21 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		}
 		return ""
 	}
+	role := t.site.state.Standby
+	livesInMirror := func(c *modelCopy) bool {
+		return slices.ContainsFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return !m.Switched && m.URL == c.bucket.url })
+	}
+	switch {
+	case p.ID == "volume_not_served:handover" && t.follows():
+		return "an unfinished switch-over"
+	case p.ID == "mirror_behind:site:promoted" && role.URL != "":
+		return "promoted without a mirror"
+	case strings.HasSuffix(p.ID, ":unmirrored") && slices.ContainsFunc(t.site.copies, livesInMirror):
+		return "restored in the mirror"
+	}
 	switch p.Code {
 	case api.ProblemSiteTakenOver, api.ProblemStandbyBehind, api.ProblemStandbyNotReady:
-		return either(t.site.state.Standby.Role != "", "depends on another site", "")
+		return either(role.Role != "", "depends on another site", "")
 	case api.ProblemPurgeSuspended:
 		return "a purge awaits confirmation"
 	case api.ProblemMirrorBehind, api.ProblemMirrorDiverged, api.ProblemRecoveryFailed:
