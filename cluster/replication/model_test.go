@@ -235,15 +235,15 @@ func (c modelCheck) run(t *testing.T, dir string) {
 	search := []string{"-m1000000", "-w24"}
 	switch c.want {
 	case caught, reached: // the shortest
-		if c.model != "collect" {
-			build = append(build, "-DBFS") // does not support the hidden variables of collect.pml
+		if c.model != "collect" && c.model != "start" {
+			build = append(build, "-DBFS") // does not support hidden variables
 		}
 		search = append(search, "-E")
 	case holds:
 		build[0] = "-O2"
 		search = append(search, "-E")
 	}
-	if c.want != holds && (c.short || c.model == "collect" || strings.Contains(c.defs, "REVERT")) {
+	if c.want != holds && (c.short || c.model == "collect" || c.model == "start" || strings.Contains(c.defs, "REVERT")) {
 		build[0] = "-O0" // compiling takes longer than the search
 	}
 	do("gcc", build...)
