@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -49,12 +50,10 @@ func (v *Volume) attach(ctx context.Context) error {
 	} else if errors.Is(err, objectstore.ErrCorrupt) {
 		_ = v.integrity.Inherit(ctx, nil, false) // only for the status; the next attempt repeats it
 	}
-	if errors.Is(err, volumelog.ErrAhead) {
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
-	}
 	if err != nil {
-		return err
+		return v.explainRefusal(ctx, want, err)
 	}
+	v.confirmed.Store(true)
 	v.integrity.Continued(at.Position)
 	t.finish(w, state, state.Tail)
 	return nil
@@ -75,18 +74,21 @@ func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUi
 // agrees returns an error if what the bucket holds up to lsn, of an epoch and before, cannot be what the journal holds under the same LSNs. A write
 // is put in its own epoch or a later one. Where the bucket has another one in its place, the data directory was set back, and the volume
 // went on from there: neither of the two may pass for the other.
-func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
-	const advice = "this node's data directory was rolled back; restore the volume from its bucket"
+func (t *takeOver) agrees(lsn, epoch uint64, by volumelog.Identity, at time.Time) error {
+	if err := t.v.checkWriter(epoch, by); err != nil {
+		return err
+	}
 	if lsn > t.holds {
-		return fmt.Errorf("%w: the bucket holds LSN %d, but this node started at %d: %w: %s", ErrDamaged, lsn, t.holds, volumelog.ErrAhead, advice)
+		return setBackf("the bucket holds LSN %d, but this node started at %d: %w", lsn, t.holds, volumelog.ErrAhead)
 	}
 	differs := func(rec *journal.Record) error {
 		if rec.Epoch > epoch {
-			return fmt.Errorf("%w: LSN %d was written in epoch %d, and the bucket has it from epoch %d: %s", ErrDamaged, rec.LSN, rec.Epoch, epoch, advice)
+			return setBackf("LSN %d was written in epoch %d, and the bucket has it from epoch %d", rec.LSN, rec.Epoch, epoch)
 		}
-		// An object carries the time of its last record. Replicas stamp records with their own clocks.
+		// The fence records of older releases name no writer, but an object carries the time of its
+		// last record. Replicas stamp records with their own clocks.
 		if rec.LSN == lsn && !t.v.replicated && rec.Time != at.UnixNano() {
-			return fmt.Errorf("%w: the journal and the bucket hold different writes as LSN %d: %s", ErrDamaged, lsn, advice)
+			return setBackf("the journal and the bucket hold different writes as LSN %d", lsn)
 		}
 		return nil
 	}
@@ -99,7 +101,7 @@ func (t *takeOver) agrees(lsn, epoch uint64, at time.Time) error {
 }
 
 func (t *takeOver) replay() volumelog.Replay {
-	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Loaded: t.loaded, Shares: t.v.home.Shares, Share: t.replace, Rollback: t.rollback, Apply: t.apply, Keys: t.v.home.Keys}
+	return volumelog.Replay{Reset: t.reset, Entry: t.entry, Loaded: t.loaded, Shares: t.v.home.Shares, Share: t.replace, Rollback: t.rollback, Apply: t.apply, Opened: t.v.checkWriter, Keys: t.v.home.Keys}
 }
 
 // rollback lets the next replace keep the cache, if the volume stays within its own history.
@@ -120,7 +122,7 @@ func (t *takeOver) reset(m *volumelog.Manifest) error { return t.replace(m, nil)
 func (t *takeOver) replace(m, source *volumelog.Manifest) (err error) {
 	v := t.v
 	if m != nil {
-		if err := t.agrees(m.LSN, m.Position.Epoch, m.Time); err != nil {
+		if err := t.agrees(m.LSN, m.Position.Epoch, m.Writer, m.Time); err != nil {
 			return err
 		}
 	}
@@ -149,7 +151,7 @@ func (t *takeOver) loaded() { t.load.Finish() }
 
 func (t *takeOver) apply(h *volumelog.Header) error {
 	v := t.v
-	if err := t.agrees(h.LastLSN, h.Epoch, h.Time); err != nil {
+	if err := t.agrees(h.LastLSN, h.Epoch, h.Writer, h.Time); err != nil {
 		return err
 	}
 	o, err := home.NewObject(h)
@@ -191,7 +193,7 @@ func (v *Volume) loadHome(ctx context.Context, r *replayed) error {
 		return fmt.Errorf("%w: the volume is not in the bucket, and the journal holds only part of it: is it the right bucket?", ErrDamaged)
 	}
 	v.mu.Lock()
-	v.epoch = r.epoch + 1
+	v.epoch, v.fences = r.epoch+1, slices.Clone(r.fences)
 	if newest != nil {
 		v.epoch = max(newest.Epoch, r.epoch) + 1
 		if r.generation == 0 && newest.Writer.Node == v.e.opt.Node {

@@ -48,6 +48,7 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 	for _, en := range run {
 		o, rec := en.User.(*op), &en.Record
 		if rec.Kind == journal.KindFence {
+			v.fences = v.fences.with(standaloneFence(rec))
 			continue // not a write
 		}
 		last, recs = LSN(rec.LSN), append(recs, queued(rec, en.Loc, o.note, o.charge, now))
@@ -61,7 +62,7 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 		}
 		switch {
 		case rec.Kind == journal.KindNote:
-			v.noted(o.note, rec.Epoch)
+			v.noted(o.note, rec)
 			v.snaps.journaledLocked(o.note.Snapshots, last)
 		case rec.Kind != journal.KindZero || !o.early: // in the place of what is in memory only, as far as nothing newer is there
 			v.dirty.Insert(destage.ExtentOf(rec, en.Loc, v.cfg.BlockSize))
@@ -100,14 +101,15 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 }
 
 // noted takes in what a note among the records says. The caller holds mu.
-func (v *Volume) noted(n *note, epoch uint64) {
+func (v *Volume) noted(n *note, rec *journal.Record) {
 	if n.Size > 0 {
 		v.grow(n.Size)
 	}
 	if b := n.Begin; b.isEnd() {
-		v.endedEpoch = epoch
+		v.endedEpoch = rec.Epoch
 	} else if b != nil {
-		v.epoch, v.generation, v.lastOwner = max(v.epoch, epoch), b.Generation, b.Node
+		v.epoch, v.generation, v.lastOwner = max(v.epoch, rec.Epoch), b.Generation, b.Node
+		v.fences = v.fences.with(b.fence(rec))
 		v.lost.Store(b.Lost)
 	}
 	if n.Reported {

@@ -92,7 +92,7 @@ func (v *Volume) run(ctx context.Context) {
 	for renewed := true; renewed; {
 		epoch, end := context.WithCancel(ctx)
 		v.endEpoch = end
-		v.own(epoch)
+		v.own(epoch, func() error { return nil })
 		renewed = epoch.Err() != nil && ctx.Err() == nil && v.over() == nil
 		if end(); renewed {
 			if err := v.nextEpoch(ctx); err != nil {
@@ -103,15 +103,18 @@ func (v *Volume) run(ctx context.Context) {
 	}
 }
 
-// own uploads, and has the scheduler run the volume's jobs, for one ownership term.
-func (v *Volume) own(ctx context.Context) {
+// own uploads, and has the scheduler run the volume's jobs, for one ownership term. The uploads
+// begin once asked has succeeded; see askBucket.
+func (v *Volume) own(ctx context.Context, asked func() error) {
 	ctx = meter.WithJob(ctx, meter.Upload) // unless a job names another
 	term := v.e.jobs.Begin(ctx)
 	v.home.Schedule(term)
 	v.integrity.Schedule(term)
 	v.gc.Schedule(term)
 	v.scheduleAnchors(term)
-	v.destage.Run(ctx)
+	if asked() == nil {
+		v.destage.Run(ctx)
+	}
 	term.End()
 	v.gc.Reset()
 }
@@ -202,11 +205,11 @@ func (h destageHost) RenewEpoch() {
 func (h destageHost) Fatal(ctx context.Context, err error) error {
 	v := h.v
 	switch {
+	case errors.Is(err, ErrSetBack):
+		return v.stopSetBack(err)
 	case v.replicated && (errors.Is(err, volumelog.ErrFenced) || errors.Is(err, volumelog.ErrEpochTaken)):
 		// Another node has taken the volume over, and the cluster will say so here too.
-		v.mu.Lock()
-		v.standBy(fmt.Errorf("%w: %w", ErrStandby, err))
-		v.mu.Unlock()
+		v.holdBack(err)
 		v.integrity.IdentifySuccessor(ctx)
 		return err
 	case errors.Is(err, volumelog.ErrFenced), errors.Is(err, volumelog.ErrSuperseded), errors.Is(err, volumelog.ErrEpochTaken):

@@ -78,6 +78,7 @@ func (v *Volume) passed(lsn LSN) {
 	}
 	v.mu.Lock()
 	v.snaps.storedLocked(v.home.At()) // after the loop: it ends the wait of lookups for a rollback
+	v.fences = v.fences.since(v.home.At().Position.Epoch)
 	v.mu.Unlock()
 	v.budget.release(charge)
 	v.object.advance(lsn, time.Now())                        // last, so that a waiter finds nothing dirty

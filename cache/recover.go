@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -31,6 +33,8 @@ type replayed struct {
 	lostKnown  bool             // lost is known from the journal
 	open       bool             // no engine that had it open was closed after its last record
 	segs       []segmentMark
+	fences     fenceRecords
+	detached   bool // it comes from Engine.Detach, not from the journal
 
 	// Of a volume that several nodes hold.
 	standing *Standing
@@ -102,6 +106,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 		}
 		r.epoch, r.generation, r.last = rec.Epoch, rec.Offset, max(r.last, lsn)
 		r.lost, r.lostKnown = rec.Flags&flagLost != 0, true
+		r.fences = r.fences.with(standaloneFence(&rec))
 		return nil
 	}
 	if r.recs.Len() > 0 && lsn != r.last+1 {
@@ -117,6 +122,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 			r.ended = rec.Epoch
 		} else if b != nil {
 			r.generation, r.owner, r.lost, r.lostKnown = b.Generation, b.Node, b.Lost, true
+			r.fences = r.fences.with(b.fence(&rec))
 		}
 		if n.Reported {
 			r.lost, r.lostKnown = false, true
@@ -130,9 +136,10 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 // stands takes a standing in its place among the records, as Volume.stood does.
 func (r *replayed) stands(s *Standing, segment uint64) {
 	if r.standing != nil && r.standing.Incarnation != s.Incarnation || s.End > r.last {
-		r.recs, r.owner = destage.Replayed{}, uuid.Nil // the home map knows who came later
+		r.recs, r.owner, r.fences = destage.Replayed{}, uuid.Nil, nil // the home map knows who came later
 	}
 	r.recs.Truncate(uint64(s.End))
+	r.fences = r.fences.upTo(s.End)
 	r.seen, r.last, r.epoch, r.standing = true, s.End, s.BaseEpoch, s
 	if n := r.recs.Len(); n > 0 {
 		r.epoch = r.recs.At(n - 1).Epoch
@@ -206,7 +213,7 @@ func (e *Engine) Create(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 
 // Volume opens a volume that exists and begins a new epoch of it. When the home map is
 // here, the volume is served at once, whatever the bucket does; else it is in StateOpening until
-// the map is rebuilt from the bucket.
+// the map is rebuilt from the bucket. See also Volume.AwaitBucket.
 func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) {
 	v, err := e.newVolume(cfg)
 	if err != nil {
@@ -303,7 +310,7 @@ func (v *Volume) hold(r *replayed) {
 		next, v.standing = r.last, *r.standing
 	}
 	v.mu.Lock()
-	v.next = next
+	v.next, v.fences = next, slices.Clone(r.fences)
 	v.snaps.storedLocked(v.home.At())
 	var charge int64
 	stored := 0
@@ -343,6 +350,9 @@ func (v *Volume) fence() (*op, error) {
 	}
 	o := v.newOp()
 	o.entry.Record = journal.Record{Volume: v.id, Kind: journal.KindFence, Epoch: v.epoch, Offset: v.generation, LSN: uint64(v.next)}
+	if writer := uint64(lineage.WriterOf(v.identity.Nonce)); writer <= math.MaxUint64-v.generation { // the journal adds the two
+		o.entry.Record.Length = writer
+	}
 	if v.lost.Load() {
 		o.entry.Record.Flags = flagLost
 	}
@@ -400,6 +410,12 @@ func (v *Volume) begin(ctx context.Context, epoch uint64) error {
 // beginLocked enters an epoch whose writes follow began. The caller holds mu.
 func (v *Volume) beginLocked(epoch uint64, began LSN) {
 	v.epoch, v.began, v.identity = epoch, began, volumelog.NewIdentity(v.e.opt.Node)
+	v.refused = false
+	if w := v.home.Writer(); w != nil { // a restore or a clone has opened the epoch
+		v.identity = w.Uploaded().Writer
+	} else if f, _ := v.fences.from(epoch); f.epoch == epoch && f.owner.Nonce != uuid.Nil {
+		v.identity = f.owner
+	}
 }
 
 // notBegun takes a volume out of service whose epoch could not be begun.

@@ -27,6 +27,7 @@ type beginning struct {
 	Node       uuid.UUID `json:"node"`           // the owner
 	Generation uint64    `json:"generation"`     // of the volume from here on
 	Lost       bool      `json:"lost,omitempty"` // acknowledged writes were lost, and no flush has said so yet
+	Nonce      uuid.UUID `json:"nonce,omitzero"` // of the epoch's writer in the bucket; older releases have none
 }
 
 func (b *beginning) isEnd() bool { return b != nil && b.Node == uuid.Nil }
@@ -93,6 +94,7 @@ func (v *Volume) whileServed(ctx context.Context) (context.Context, context.Canc
 
 // InBucket tells a replica that the bucket has everything up to lsn. The home map follows, as far as the node's own records go.
 func (r *Replica) InBucket(lsn LSN) {
+	r.v.confirmUpTo(lsn)
 	f := &r.v.follower
 	f.mu.Lock()
 	further := lsn > f.stored
@@ -147,7 +149,7 @@ func (r *Replica) FenceAfterLoss(epoch uint64, lsn LSN, mark uint64, why string)
 func (r *Replica) begin(epoch uint64, lsn LSN, mark uint64, lost bool) error {
 	v := r.v
 	v.mu.RLock()
-	b := beginning{Node: v.e.opt.Node, Generation: v.generation, Lost: lost || v.lost.Load()}
+	b := beginning{Node: v.e.opt.Node, Generation: v.generation, Lost: lost || v.lost.Load(), Nonce: uuid.New()}
 	v.mu.RUnlock()
 	if lost {
 		b.Generation++
@@ -520,6 +522,7 @@ func (v *Volume) stood(o *op, now time.Time) {
 // dropBehind forgets the records behind lsn, of which nothing was destaged. The caller holds mu.
 func (v *Volume) dropBehind(lsn LSN) {
 	v.snaps.trimLocked(lsn)
+	v.fences = v.fences.upTo(lsn)
 	kept, charge, changed := v.destage.Truncate(uint64(lsn))
 	if !changed {
 		return
@@ -571,7 +574,7 @@ func (v *Volume) takeOffice(r *role) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	prev := v.down.Load()
-	if v.role != r || prev == nil || prev.Final() {
+	if v.role != r || v.refused || prev == nil || prev.Final() {
 		return false
 	}
 	for _, m := range []*mark{&v.local, &v.committed, &v.quorum, &v.object} {
@@ -620,11 +623,13 @@ func (v *Volume) lead(r *role) {
 			return
 		}
 	}
+	asked := v.askBucket(r.ctx)
 	if !v.takeOffice(r) {
+		_ = asked() // it has reported its failure
 		return
 	}
 	if f := v.e.opt.OnServing; f != nil {
 		f(v.id)
 	}
-	v.own(r.ctx)
+	v.own(r.ctx, asked)
 }

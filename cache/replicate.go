@@ -105,6 +105,7 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 		return nil, err
 	}
 	v.hold(r)
+	v.confirmed.Store(r.detached || !r.seen) // nothing was read from a disk
 	v.role = newRole(v.ctx, 0, 0)
 	v.term, v.endTerm = context.WithCancel(v.ctx)
 	v.endTerm()
@@ -236,7 +237,7 @@ func (e *Engine) Detach(ctx context.Context, id uuid.UUID) (epoch uint64, err er
 		return 0, fmt.Errorf("volume %s has writes up to LSN %d, but its bucket ends at %d: %w", id, last, at, ErrBusy)
 	}
 	v.mu.RLock()
-	r := &replayed{seen: true, last: at, epoch: v.epoch, generation: v.generation, lost: v.lost.Load(), lostKnown: true, segs: v.segs.list}
+	r := &replayed{seen: true, detached: true, last: at, epoch: v.epoch, generation: v.generation, lost: v.lost.Load(), lostKnown: true, segs: v.segs.list}
 	v.mu.RUnlock()
 	e.mu.Lock()
 	defer e.mu.Unlock()

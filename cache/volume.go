@@ -53,6 +53,10 @@ type Volume struct {
 	began    LSN                // guarded by mu: the last before this epoch; what the bucket has above it is not ours
 	identity volumelog.Identity // guarded by mu: of this epoch's writer
 	renewing bool               // guarded by mu: the journal may lack the fence record of this epoch
+	refused  bool               // guarded by mu: the bucket has refused this epoch
+	fences   fenceRecords       // guarded by mu
+
+	confirmed atomic.Bool // the bucket has accepted this log since it was read from the journal
 
 	// The parts. Each reaches the volume only through its Host. See DESIGN.md.
 	env       work.Env

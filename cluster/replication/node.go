@@ -16,6 +16,9 @@ type Options struct {
 	SlowAfter   time.Duration // a replica that owes an answer for longer leaves the in-sync set. 3 s
 	ReturnAfter time.Duration // one that has kept up for so long comes back. 10 s
 	AskAgain    time.Duration // a change of the configuration whose outcome is not known is proposed again. 1 s
+
+	// RecordUnverified makes a node wait for StartRecorded before it goes on unverified.
+	RecordUnverified bool
 }
 
 func (o *Options) ensureDefaults() {

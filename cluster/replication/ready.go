@@ -77,4 +77,6 @@ type Ready struct {
 	Newer      NodeID // has a newer log, and is proposed as the owner
 	Outdated   bool   // this node's log lacks committed records
 	Unverified bool   // the node goes on, although too few in-sync peers have confirmed its log
+
+	Cut Cut // not zero: Writes discards records of a replica. The next Ready does not repeat it
 }

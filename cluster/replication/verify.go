@@ -18,6 +18,55 @@ type verification struct {
 	epoch   Epoch
 	since   time.Duration // when it began, or last found a newer in-sync copy
 	answers map[NodeID]answer
+
+	wanted, recorded UnverifiedStart
+}
+
+// Tail names the last record of a log.
+type Tail struct {
+	Epoch Epoch `json:"epoch"`
+	LSN   LSN   `json:"lsn"`
+}
+
+func (n *Node) tail() Tail {
+	epoch, lsn := n.state.Last()
+	return Tail{epoch, lsn}
+}
+
+// Cut says that a replica has given up the end of its log, or all of it.
+type Cut struct {
+	Tail Tail  // of the log before
+	For  Epoch // of the owner that it follows
+}
+
+// UnverifiedStart describes an owner that goes on although too few in-sync peers have confirmed its
+// log. Its JSON is a stored format.
+type UnverifiedStart struct {
+	After Epoch `json:"after"` // the cluster's epoch before that
+	Tail  Tail  `json:"tail"`  // of the owner's log
+}
+
+// Lacks reports whether a log would have been found newer, had its node answered in time.
+func (s UnverifiedStart) Lacks(t Tail) bool {
+	if t.Epoch == s.Tail.Epoch {
+		return t.LSN > s.Tail.LSN
+	}
+	return t.Epoch > s.Tail.Epoch && t.Epoch <= s.After
+}
+
+// StartToRecord returns the start that the driver must make known to all replicas, durably. See
+// Options.RecordUnverified.
+func (n *Node) StartToRecord() (UnverifiedStart, bool) {
+	v := &n.verify
+	return v.wanted, v.wanted != v.recorded && v.wanted.After == n.cfg.Epoch && n.surveying()
+}
+
+// StartRecorded answers StartToRecord.
+func (n *Node) StartRecorded(s UnverifiedStart) {
+	if wanted, ok := n.StartToRecord(); ok && s == wanted {
+		n.verify.recorded = s
+		n.conclude()
+	}
 }
 
 // answer is what a peer's Position said.
@@ -136,9 +185,6 @@ func (n *Node) conclude() {
 	}
 	usable := !v.outdated && n.load.phase == noLoad
 	switch {
-	case usable && matched >= majority(len(n.cfg.Replicas)):
-		n.verify = verification{}
-		n.claim()
 	case len(newer) > 0:
 		next := newer[n.claims%len(newer)]
 		n.claims++
@@ -146,7 +192,14 @@ func (n *Node) conclude() {
 		last, _ := n.state.Last()
 		whole := usable && n.whole() && v.answers[next].last == last
 		n.out.Change, n.out.Newer = &Change{Version: n.cfg.Version, Owner: next, Whole: whole}, next
-	case usable && !awaited && n.enough(n.respondents()):
+	case !usable || awaited: // a majority that agrees may have been set back together
+	case matched >= majority(len(n.cfg.Replicas)):
+		n.verify = verification{}
+		n.claim()
+	case n.enough(n.respondents()):
+		if v.wanted = (UnverifiedStart{n.cfg.Epoch, n.tail()}); n.opt.RecordUnverified && v.wanted != v.recorded {
+			return
+		}
 		n.verify, n.out.Unverified = verification{}, true
 		n.claim()
 	}

@@ -37,7 +37,8 @@ func (c *conn) pinged(features uuid.UUID) {
 	}
 }
 
-// sendQueries sends the queries that waited for a peer's features, and answers for older peers.
+// sendQueries sends the queries that waited for a peer's features, and answers for older peers. If
+// too few peers confirm the log, it has the start recorded.
 func (v *Volume) sendQueries() {
 	for _, l := range v.lanes {
 		features := l.conn.features.Load()
@@ -51,10 +52,33 @@ func (v *Volume) sendQueries() {
 		}
 		l.query = 0
 	}
+	if start, ok := v.node.StartToRecord(); ok {
+		if w, watches := v.replica.(LossWatcher); !watches || w.RecordStart(start) {
+			v.node.StartRecorded(start)
+		}
+	}
 }
 
-// logSurvey reports what a restarted owner has learned from its peers.
+// LossWatcher is a Replica that reports when a start from an earlier disk may have lost acknowledged
+// writes. It needs replication.Options.RecordUnverified. None of the methods waits.
+type LossWatcher interface {
+	// RecordStart begins to record a start for all nodes. It is called until it reports that this is done.
+	RecordStart(replication.UnverifiedStart) bool
+	// Cut tells that the replica discards records.
+	Cut(replication.Cut)
+	// Diverged tells that the replica's log contradicts the owner's.
+	Diverged(error)
+}
+
+// logSurvey reports what the node has learned from comparing its log with those of its peers.
 func (v *Volume) logSurvey(r *replication.Ready) {
+	if halts := r.Halted != nil && !v.halted; halts || r.Cut.For != 0 {
+		if w, ok := v.replica.(LossWatcher); ok && halts {
+			w.Diverged(r.Halted)
+		} else if ok {
+			w.Cut(r.Cut)
+		}
+	}
 	if r.Outdated {
 		v.r.log.Error("this node's replica lacks committed writes, as after a restore of its disk: the volume needs another in-sync node", "volume", v.id)
 	}

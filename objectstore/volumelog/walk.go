@@ -44,6 +44,8 @@ type Replay struct {
 	// Keys authenticates what is replayed, and passes to the Writer. Attach and Restore need it for
 	// an encrypted volume, and return ErrKeyMissing before they fence anybody.
 	Keys *Keys
+	// Opened receives the writer of each epoch whose open object is read, unless a copy has lost it.
+	Opened func(epoch uint64, by Identity) error
 }
 
 const (
@@ -494,6 +496,11 @@ func (w *walker) take(ctx context.Context, h *Header) error {
 	}
 	if w.cut.At == w.pos {
 		w.cut = Cut{} // the upload arrived after all
+	}
+	if h.Kind == KindOpen && w.replay.Opened != nil && !termOf(h).Substitute {
+		if err := w.replay.Opened(h.Epoch, h.Writer); err != nil {
+			return stop(err)
+		}
 	}
 	w.enter(h)
 	if replacesMap(h) {

@@ -109,6 +109,7 @@ type Destager struct {
 	committed uint64  // of a replicated volume
 	starved   bool    // the loop waits for a commit
 	attaching bool    // the epoch is to be opened, even with nothing to upload
+	delayed   bool    // a request has failed since Prepare
 	head      uint64  // sequence number of the first flight that is not in the bucket
 	failure   Failure
 	failing   bool          // only the first flight retries

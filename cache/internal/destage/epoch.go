@@ -12,7 +12,7 @@ import (
 func (d *Destager) Prepare() {
 	known := d.home.At().Size
 	d.mu.Lock()
-	d.attaching = d.home.Writer() == nil
+	d.attaching, d.delayed = d.home.Writer() == nil, false
 	for i := range d.queue.len() {
 		if e := d.queue.at(i).Effect; e != nil {
 			known = max(known, e.Size)
@@ -69,6 +69,32 @@ func (d *Destager) opened() {
 // AwaitAttached waits until the home map has all that earlier owners have uploaded.
 func (d *Destager) AwaitAttached(ctx context.Context) error {
 	return d.Await(ctx, func() bool { return !d.attaching })
+}
+
+// AwaitFirstAttempt waits until the epoch is open, a request has failed, or the volume has stopped.
+func (d *Destager) AwaitFirstAttempt(ctx context.Context) {
+	for ctx.Err() == nil {
+		d.mu.Lock()
+		waits, changed := d.attaching && !d.delayed && !d.failing, d.changed
+		d.mu.Unlock()
+		if !waits || d.env.Stopped() != nil {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// noteDelay ends the wait of AwaitFirstAttempt.
+func (d *Destager) noteDelay() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.attaching && !d.delayed {
+		d.delayed = true
+		d.notifyLocked()
+	}
 }
 
 // Rewind gives up the epoch and its flights. Their records are uploaded again in the next epoch.

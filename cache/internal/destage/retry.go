@@ -37,6 +37,7 @@ func (d *Destager) retryFlight(ctx context.Context, f *flight, try func(ctx cont
 		since := d.Failure().Since
 		if errors.Is(err, volumelog.ErrKeyMissing) {
 			d.home.Gate.Note(nil, turn, since) // the bucket is reachable
+			d.noteDelay()
 			if err := d.home.AwaitKey(ctx, err); err != nil {
 				return err
 			}
@@ -131,6 +132,7 @@ func (d *Destager) Failing() bool {
 }
 
 func (d *Destager) failed(err error) {
+	d.noteDelay()
 	d.mu.Lock()
 	f, now := &d.failure, time.Now()
 	d.failing = true

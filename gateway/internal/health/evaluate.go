@@ -519,7 +519,14 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		if !known {
 			a = advice{"No node serves %s.", "A takeover ends within seconds. If this lasts, start the nodes that hold the replicas.", "volume show NAME"}
 		}
-		f := e.add(api.ProblemVolumeNotServed, s.State, v.Name, s.Reason, a).on(s.Owner)
+		subject := s.State
+		if strings.Contains(s.Reason, cache.ErrSetBack.Error()) {
+			subject, a = "set_back", advice{
+				"The bucket has a newer history of %s than this site's disks, as after a restore from a backup.",
+				"Start from the current disks if they exist. Otherwise delete each volume with --lost, and restore it from its bucket.", "volume show NAME",
+			}
+		}
+		f := e.add(api.ProblemVolumeNotServed, subject, v.Name, s.Reason, a).on(s.Owner)
 		if state == cache.StateOpening {
 			f.Severity = api.SeverityWarning
 		}

@@ -11,6 +11,7 @@ import (
 // committed before that epoch, above all the persistent reservations.
 type gate struct {
 	*cache.Replica
+	*lossWatch
 	recovered func() bool // the cluster was recovered from quorum loss since the volume was last served
 
 	mu       sync.Mutex // guards what follows, and the order of calls
@@ -48,6 +49,7 @@ func (g *gate) Standby() {
 
 // release records that the configuration of this epoch has been applied.
 func (g *gate) release(epoch uint64) {
+	g.judgeCuts()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.released = max(g.released, epoch)

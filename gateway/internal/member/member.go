@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/cluster/replication"
 	"github.com/isergate/isergate/cluster/replicator"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/forward"
@@ -74,6 +75,7 @@ type Member struct {
 	applied applied
 	viewed  meta.State // of the last current View
 	spare   atomic.Pointer[spareOf]
+	starts  startQueue
 }
 
 // Open connects the node to its cluster. Nothing is served before Run.
@@ -103,7 +105,9 @@ func Open(o Options) (*Member, error) {
 		return nil, errors.Join(err, raft.Close())
 	}
 	m.calls.UseSegments(link.SmallSegments) // so that health can be gathered from a node that loses large packets
-	m.replicator = replicator.New(raft, data, replicator.Options{Bulk: bulk, Logger: m.log.WithGroup("replication")})
+	m.starts.ready = make(chan struct{}, 1)
+	protocol := replication.Options{RecordUnverified: true}
+	m.replicator = replicator.New(raft, data, replicator.Options{Protocol: protocol, Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
 	m.replicator.KeepWarm(warm, o.Engine.Volumes)
 	raft.Measure(m.measureCache)
@@ -121,6 +125,7 @@ func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Ser
 	m.background.Go(m.executeForwarded)
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.background.Go(func() { m.watchSessions(ctx, server) })
+	m.background.Go(func() { m.recordStarts(ctx) })
 	m.Raft.WatchNeeds(needs{m})
 }
 

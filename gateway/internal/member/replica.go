@@ -104,7 +104,7 @@ func (r *replica) Open(ctx context.Context, config cache.VolumeConfig) (*cache.V
 	}
 	return r.m.opt.Engine.Replicate(ctx, config, func(local *cache.Replica, held cache.Held) cache.Replicator {
 		local.SetFirstEpoch(r.first.Load())
-		g := &gate{Replica: local, recovered: func() bool {
+		g := &gate{Replica: local, lossWatch: &lossWatch{m: r.m, volume: r.v.ID, local: local}, recovered: func() bool {
 			c := r.configuration()
 			return c != nil && c.Recovered
 		}}

@@ -58,7 +58,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.Relocations, out.DestageStalled = engine.Relocations(), engine.DestageStalled()
 	}
 	out.WritersSlowed, out.WritersSlowedSince = !s.WritersSlowedSince.IsZero(), utc(s.WritersSlowedSince)
-	if s.State == cache.StateFenced {
+	if s.State == cache.StateFenced || isSetBack(s.Reason) {
 		out.Reason += ": " + takeBack(state, entry, s.Reason)
 	}
 	if entry.Importing() && s.State == cache.StateAvailable {
@@ -109,7 +109,7 @@ func takeBack(s *catalog.State, entry *catalog.Volume, reason string) string {
 		return "this bucket cannot restore it: unmap and delete it here, and restore it from a mirror or a copy if there is one"
 	}
 	var b strings.Builder
-	if s.Standby.Role == catalog.Publishing {
+	if s.Standby.Role == catalog.Publishing && !isSetBack(reason) {
 		b.WriteString(`if the standby site was promoted, run "isergate standby follow" here; otherwise `)
 	}
 	b.WriteString("unmap and delete it here first")
@@ -122,8 +122,12 @@ func takeBack(s *catalog.State, entry *catalog.Volume, reason string) string {
 		fmt.Fprintf(&b, "%sisergate lun unmap %s %d", separator, m.Target, m.LUN)
 		separator = "; "
 	}
+	deletion := entry.Name
+	if isSetBack(reason) {
+		deletion += " --lost"
+	}
 	fmt.Fprintf(&b, "%sisergate volume delete %s), which discards this node's dirty data, then: isergate volume restore --from %s --volume %s",
-		separator, entry.Name, buckets.Quote(entry.Bucket), entry.ID)
+		separator, deletion, buckets.Quote(entry.Bucket), entry.ID)
 	return b.String()
 }
 
@@ -169,3 +173,6 @@ func APIDamaged(objects []cache.DamagedObject) []api.DamagedObject {
 	}
 	return out
 }
+
+// isSetBack reports whether a volume's status or event stems from cache.ErrSetBack.
+func isSetBack(reason string) bool { return strings.Contains(reason, cache.ErrSetBack.Error()) }

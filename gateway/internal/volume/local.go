@@ -159,17 +159,26 @@ type localCopy struct {
 }
 
 func (c *localCopy) Open(ctx context.Context, config cache.VolumeConfig) (*cache.Volume, error) {
+	opened, created, err := c.open(ctx, config)
+	if err == nil && !created {
+		opened.AwaitBucket(ctx)
+	}
+	return opened, err
+}
+
+func (c *localCopy) open(ctx context.Context, config cache.VolumeConfig) (_ *cache.Volume, created bool, _ error) {
 	l := c.l
 	l.opening.Lock()
 	defer l.opening.Unlock()
 	if _, err := os.Stat(l.path(intentCreate, config.ID)); errors.Is(err, fs.ErrNotExist) {
-		return l.engine.Volume(ctx, config)
+		opened, err := l.engine.Volume(ctx, config)
+		return opened, false, err
 	} else if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	epoch, err := l.engine.Epoch(config.ID)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	open := l.engine.Create
 	if epoch != 0 { // created before a crash
@@ -177,10 +186,10 @@ func (c *localCopy) Open(ctx context.Context, config cache.VolumeConfig) (*cache
 	}
 	opened, err := open(ctx, config)
 	if err != nil {
-		return opened, err
+		return opened, false, err
 	}
 	reached("local: created")
-	return opened, l.unmark(intentCreate, config.ID)
+	return opened, epoch == 0, l.unmark(intentCreate, config.ID)
 }
 
 // powerOn loads the persistent reservations that survive a power loss, which is how a restart

@@ -230,6 +230,9 @@ func (s *Set) OnEvent(e cache.Event) {
 	case "volume_locked":
 		s.locked.add(v.ID)
 	case "volume_failed":
+		if isSetBack(e.Text) {
+			return // every replica has the same log, so the volume stays here and shows the reason
+		}
 		v.wake() // the copy may have to be replaced
 		s.Go(func(ctx context.Context) {
 			if engine := v.Engine(); engine == nil || engine.Status().State == cache.StateFailed { // not replaced yet
