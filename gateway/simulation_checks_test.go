@@ -191,7 +191,9 @@ func (s *simulation) finish() {
 			s.finishSite(simTurn{simulation: s, site: site})
 		}
 	}
+	s.setBackNodes()
 	if s.checkBuckets(); s.seed%theftEvery != theftSeed || !s.stealToken() {
+		s.setBackSite()
 		s.rebuild()
 	}
 }
