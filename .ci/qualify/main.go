@@ -1,10 +1,12 @@
-// Command qualify runs every tier of tests on one commit, and prints one table of results.
+// Command qualify runs every tier of tests, and prints one table of results. A result counts for as
+// long as the inputs of its part stay the same.
 //
-//	go run ./.ci/qualify           runs the parts that have not passed on this commit
-//	go run ./.ci/qualify PART...   runs these parts, even if they have passed
-//	go run ./.ci/qualify -table    runs nothing
+//	go run ./.ci/qualify                runs the parts that have not passed with their present inputs
+//	go run ./.ci/qualify PART...        runs these parts, even if they have passed
+//	go run ./.ci/qualify -table         runs nothing
+//	go run ./.ci/qualify -inputs PART   lists the inputs of a part, or else of all parts
 //
-// It exits with 0 if the named parts, or else all parts, have passed on this commit.
+// It exits with 0 if the named parts, or else all parts, have passed with their present inputs.
 package main
 
 import (
@@ -32,34 +34,59 @@ type qualification struct {
 }
 
 func (q qualification) run(ctx context.Context, names []string, tableOnly bool) error {
-	wanted, err := q.find(names)
+	head, err := output("git", "rev-parse", "HEAD")
 	if err != nil {
 		return err
-	}
-	history, err := output("git", "rev-list", "--max-count=1000", "HEAD")
-	if err != nil {
-		return err
-	}
-	commits := strings.Fields(history)
-	head := commits[0]
-	notPassed := func() []part {
-		return slices.DeleteFunc(slices.Clone(wanted), func(p part) bool { return q.results.read(head, p.name).Verdict == passed })
 	}
 	if !tableOnly {
 		if err := checkTree(head, "normal"); err != nil {
 			return err
 		}
+	}
+	source, err := readTree()
+	if err != nil {
+		return err
+	}
+	q.parts = slices.Clone(q.parts)
+	for i, p := range q.parts {
+		q.parts[i].key = source.key(p)
+	}
+	wanted, err := q.find(names)
+	if err != nil {
+		return err
+	}
+	notPassed := func() []part {
+		return slices.DeleteFunc(slices.Clone(wanted), func(p part) bool { return q.results.read(p).Verdict == passed })
+	}
+	if !tableOnly {
 		pending := wanted
 		if len(names) == 0 {
 			pending = notPassed()
 		}
 		err = q.runAll(ctx, head, pending)
 	}
-	q.results.printTable(q.out, q.parts, commits)
+	q.results.printTable(q.out, q.parts)
 	if n := len(notPassed()); err == nil && n > 0 {
 		err = fmt.Errorf("%d of %d parts have not passed on %.8s", n, len(wanted), head)
 	}
 	return err
+}
+
+func (q qualification) printInputs(names []string) error {
+	wanted, err := q.find(names)
+	if err != nil {
+		return err
+	}
+	source, err := readTree()
+	if err != nil {
+		return err
+	}
+	for _, p := range wanted {
+		for _, input := range source.inputs(p) {
+			fmt.Fprintln(q.out, p.name, input)
+		}
+	}
+	return nil
 }
 
 // find returns the named parts, or all parts if there are no names.
@@ -95,7 +122,7 @@ func (q qualification) runAll(ctx context.Context, commit string, parts []part) 
 			if p.lane != l || ctx.Err() != nil {
 				continue
 			}
-			say(p, "started, log in "+q.results.path(commit, p.name, ".log"))
+			say(p, "started, log in "+q.results.path(p, ".log"))
 			r, err := p.run(ctx, q.results, commit)
 			if err != nil {
 				stop(fmt.Errorf("%s: %w", p.name, err))
@@ -123,7 +150,7 @@ func checkTree(commit, untracked string) error {
 	}
 	changes, err := output("git", "status", "--porcelain", "--untracked-files="+untracked)
 	if changes != "" {
-		return fmt.Errorf("results belong to a commit, so commit or remove these changes first:\n%s", changes)
+		return fmt.Errorf("results name their commit, so commit or remove these changes first:\n%s", changes)
 	}
 	return err
 }
@@ -139,11 +166,15 @@ func output(args ...string) (string, error) {
 func main() {
 	state := cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(os.Getenv("HOME"), ".local/state"))
 	tableOnly := flag.Bool("table", false, "print the table and run nothing")
+	inputs := flag.Bool("inputs", false, "list the inputs of the parts and run nothing")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	planned, err := plan(parts, listTier)
-	if err == nil {
-		err = qualification{planned, store(filepath.Join(state, "isergate/qualify")), os.Stdout}.run(ctx, flag.Args(), *tableOnly)
+	q := qualification{planned, store(filepath.Join(state, "isergate/qualify")), os.Stdout}
+	if err == nil && *inputs {
+		err = q.printInputs(flag.Args())
+	} else if err == nil {
+		err = q.run(ctx, flag.Args(), *tableOnly)
 	}
 	stop()
 	if err != nil {

@@ -25,21 +25,32 @@ type part struct {
 	lane  lane
 	shell string
 	tier  testtier.Tier
-	match string              // regular expression for "./package TestName"
-	env   []string            // for the tests
+	match string   // regular expression for "./package TestName"
+	env   []string // for the tests
+	seeds string   // FIRST-LAST: .ci/campaign runs the tests, on the replay build
+	again bool     // it runs the tests of the previous part, with other seeds
+
+	// A part's inputs follow from its tests. These fields add what its shell command uses. A part
+	// with neither depends on every file.
+	calls    string // regular expression for the "./package TestName" that the command runs
+	plants   bool   // it runs planted bugs
+	readsAll bool   // it may read any file
+
 	tests map[string][]string // by package; set by plan
+	key   string              // hash of the inputs
 }
 
 // A test belongs to the first part of its tier that matches, and the last part takes the rest.
 // Split a part that nears 30 minutes on two cores.
 var parts = []part{
+	{name: "lint", lane: alone, shell: "make lint"},
 	{name: "test", lane: alone, shell: "make test"},
 	{name: "test-system", lane: alone, shell: "make test-system"},
 	{name: "upgrades", tier: testtier.Releases},
 	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
-	{name: "packages", shell: "make dist", tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
+	{name: "packages", shell: "make dist", readsAll: true, tier: testtier.Lab, match: ` Test(Dist|LinuxProductionGuide)`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
 	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},
@@ -50,19 +61,19 @@ var parts = []part{
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
-	{name: "soak-sites-1", lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`, env: siteSeeds(0)},
-	{name: "soak-sites-2", lane: background, shell: simulateSites(1)},
-	{name: "soak-sites-3", lane: background, shell: simulateSites(2)},
+	siteCampaign(1), siteCampaign(2), siteCampaign(3), siteCampaign(4), siteCampaign(5), siteCampaign(6),
+	{name: "race-sites", lane: background, shell: "make test-race-sites", calls: `^./gateway `},
 	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
 	{name: "soak-year", lane: background, tier: testtier.Soak, match: ` TestYear$`},
-	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest `},
+	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest Test(Collection|Disasters|Snapshots|Spill|SwitchToTheMirror)$`, seeds: "1-1000"},
+	{name: "soak-costs", lane: background, tier: testtier.Soak, match: `/modeltest `},
 	{name: "soak-engine", lane: background, tier: testtier.Soak},
 	{name: "models-bucket", lane: background, tier: testtier.Models, match: ` TestModelOf`},
 	{name: "models", lane: background, tier: testtier.Models},
-	{name: "mutants-1", lane: background, shell: "go run ./.ci/mutants -shard 1/2 -skip " + siteMutants},
-	{name: "mutants-2", lane: background, shell: "go run ./.ci/mutants -shard 2/2 -skip " + siteMutants},
-	{name: "mutants-sites", lane: background, shell: "go run ./.ci/mutants -run " + siteMutants},
-	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
+	{name: "mutants-1", lane: background, plants: true, shell: "go run ./.ci/mutants -shard 1/2 -skip " + siteMutants},
+	{name: "mutants-2", lane: background, plants: true, shell: "go run ./.ci/mutants -shard 2/2 -skip " + siteMutants},
+	{name: "mutants-sites", lane: background, plants: true, shell: "go run ./.ci/mutants -run " + siteMutants},
+	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz", calls: ` Fuzz`},
 }
 
 // siteMutants selects the planted bugs that the whole-system simulation must find.
@@ -72,14 +83,13 @@ const siteMutants = "'^(sites|theft):'"
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
 const firstSiteSeed = 3_900_001
 
-// siteSeeds returns the environment for one third of those seeds.
-func siteSeeds(third int) []string {
-	first := firstSiteSeed + third*1000
-	return []string{"GOMAXPROCS=1", "GOGC=400", fmt.Sprintf("ISERGATE_SEEDS=%d-%d", first, first+999)}
-}
-
-func simulateSites(third int) string {
-	return strings.Join(siteSeeds(third), " ") + " go test -count=1 -vet=off -v -timeout 3h -run 'TestSimulation$' ./gateway"
+// siteCampaign returns the part that runs the nth 500 of those seeds.
+func siteCampaign(n int) part {
+	first := firstSiteSeed + (n-1)*500
+	return part{
+		name: fmt.Sprint("soak-sites-", n), lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`,
+		seeds: fmt.Sprintf("%d-%d", first, first+499), again: n > 1,
+	}
 }
 
 // sizes shorten the longest tiers. The tiers' own make targets run them at full size.
@@ -112,6 +122,10 @@ func plan(parts []part, list func(testtier.Tier) ([]string, error)) ([]part, err
 	parts = slices.Clone(parts)
 	for i, p := range parts {
 		if p.tier == "" {
+			continue
+		}
+		if p.again {
+			parts[i].tests = parts[i-1].tests
 			continue
 		}
 		match, tests := regexp.MustCompile(p.match), map[string][]string{}

@@ -81,7 +81,7 @@ func TestResumesAfterAnInterruption(t *testing.T) {
 	}
 }
 
-func TestResultsBelongToTheirCommit(t *testing.T) {
+func TestResultsBelongToTheirInputs(t *testing.T) {
 	ctx := t.Context()
 	t.Setenv("ISERGATE_BINARY", "another")
 	c := newCheckout(t,
@@ -92,13 +92,15 @@ func TestResultsBelongToTheirCommit(t *testing.T) {
 	c.shell("touch $NOTES/fixed")
 	c.want(ctx, `passed \(failed runs: 1\).*ok$`)
 	second := c.commit()
-	c.want(ctx, "a +"+second[:8]+".*b +"+first[:8]+".*1 only on earlier commits.*ok$", "a")
+	c.want(ctx, `a +\w+ +`+second[:8]+`.*b +\w+ +`+first[:8]+".*outdated, was passed.*1 outdated.*ok$", "a")
 	c.want(ctx, "^b: started.*2 of 2.*ok$")
-	c.shell("truncate -s 5 " + c.results.path(second, "a", ".json"))
+	c.shell("git revert --no-edit HEAD")
+	c.want(ctx, "^PART.*"+first[:8]+".*2 of 2.*ok$")
+	c.shell("truncate -s 5 " + string(c.results) + "/a/*.json")
 	c.want(ctx, "^a: started.*2 of 2.*ok$")
 	c.want(ctx, `^no part "x": choose from a, b$`, "x")
 	c.shell("touch new.go")
-	c.want(ctx, "^results belong to a commit.*new.go")
+	c.want(ctx, "^results name their commit.*new.go")
 }
 
 func TestChangeDuringARunIsNoPass(t *testing.T) {

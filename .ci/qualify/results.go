@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
@@ -21,24 +23,26 @@ const (
 	notRun     verdict = "not run"
 )
 
-// result describes the last run of a part on a commit.
+// result describes the last run of a part with one set of inputs.
 type result struct {
 	Verdict   verdict
+	Commit    string
+	Began     time.Time
 	Detail    string
 	Time, CPU time.Duration
-	Failures  int // of all runs on this commit, so that a retry does not hide a flaky test
+	Failures  int // of all runs with these inputs, so that a retry does not hide a flaky test
 }
 
-// store is a directory that holds COMMIT/PART.json and COMMIT/PART.log.
+// store is a directory that holds PART/KEY.json and PART/KEY.log.
 type store string
 
-func (s store) path(commit, part, extension string) string {
-	return filepath.Join(string(s), commit, part+extension)
+func (s store) path(p part, extension string) string {
+	return filepath.Join(string(s), p.name, p.key+extension)
 }
 
 // read reports a damaged record as unfinished, so that the part runs again.
-func (s store) read(commit, part string) (r result) {
-	text, err := os.ReadFile(s.path(commit, part, ".json"))
+func (s store) read(p part) (r result) {
+	text, err := os.ReadFile(s.path(p, ".json"))
 	if os.IsNotExist(err) {
 		return result{Verdict: notRun}
 	}
@@ -48,17 +52,17 @@ func (s store) read(commit, part string) (r result) {
 	return r
 }
 
-func (s store) write(commit, part string, r result) error {
+func (s store) write(p part, r result) error {
 	text, err := json.Marshal(r)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(s.path(commit, part, ".json"), append(text, '\n'), 0o666)
+	return os.WriteFile(s.path(p, ".json"), append(text, '\n'), 0o666)
 }
 
 // openLog locks and empties a part's log. The part's processes inherit the lock.
-func (s store) openLog(commit, part string) (*os.File, error) {
-	path := s.path(commit, part, ".log")
+func (s store) openLog(p part) (*os.File, error) {
+	path := s.path(p, ".log")
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return nil, err
 	}
@@ -78,37 +82,47 @@ func (s store) openLog(commit, part string) (*os.File, error) {
 	return log, nil
 }
 
-// newest returns a part's result on the first of the commits that has one.
-func (s store) newest(part string, commits []string) (commit string, r result) {
-	for _, commit := range commits {
-		if r = s.read(commit, part); r.Verdict != notRun {
-			return commit, r
+// newest returns a part's last result with any inputs.
+func (s store) newest(p part) result {
+	newest := result{Verdict: notRun}
+	files, _ := os.ReadDir(filepath.Join(string(s), p.name)) // missing until the part has run
+	for _, file := range files {
+		p.key = strings.TrimSuffix(file.Name(), ".json")
+		if r := s.read(p); r.Began.After(newest.Began) {
+			newest = r
 		}
 	}
-	return "-", r
+	return newest
 }
 
-// printTable takes the current commit followed by its ancestors.
-func (s store) printTable(out io.Writer, parts []part, commits []string) {
+func (r result) String() string {
+	text := string(r.Verdict)
+	if r.Detail != "" {
+		text += ": " + r.Detail
+	}
+	if r.Verdict == passed && r.Failures > 0 {
+		text += fmt.Sprintf(" (failed runs: %d)", r.Failures)
+	}
+	return text
+}
+
+func (s store) printTable(out io.Writer, parts []part) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	defer w.Flush()
-	fmt.Fprintln(w, "PART\tCOMMIT\tMINUTES\tCPU\tRESULT")
-	var current, earlier int
+	fmt.Fprintln(w, "PART\tKEY\tCOMMIT\tMINUTES\tCPU\tRESULT")
+	var current, outdated int
 	for _, p := range parts {
-		commit, r := s.newest(p.name, commits)
-		text := string(r.Verdict)
-		if r.Detail != "" {
-			text += ": " + r.Detail
-		}
-		if r.Verdict == passed && r.Failures > 0 {
-			text += fmt.Sprintf(" (failed runs: %d)", r.Failures)
-		}
-		fmt.Fprintf(w, "%s\t%.8s\t%.1f\t%.1f\t%s\n", p.name, commit, r.Time.Minutes(), r.CPU.Minutes(), text)
-		if r.Verdict == passed && commit == commits[0] {
+		r, prefix := s.read(p), ""
+		switch r.Verdict {
+		case passed:
 			current++
-		} else if r.Verdict == passed {
-			earlier++
+		case notRun:
+			if r = s.newest(p); r.Verdict != notRun {
+				prefix = "outdated, was "
+				outdated++
+			}
 		}
+		fmt.Fprintf(w, "%s\t%.8s\t%.8s\t%.1f\t%.1f\t%s%s\n", p.name, p.key, cmp.Or(r.Commit, "-"), r.Time.Minutes(), r.CPU.Minutes(), prefix, r)
 	}
-	fmt.Fprintf(w, "%d of %d parts passed on %.8s, and %d only on earlier commits. Logs are in %s.\n", current, len(parts), commits[0], earlier, s)
+	fmt.Fprintf(w, "%d of %d parts passed, %d outdated. Logs are in %s.\n", current, len(parts), outdated, s)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -17,17 +18,16 @@ import (
 
 // run executes the part and records its result.
 func (p part) run(ctx context.Context, results store, commit string) (result, error) {
-	log, err := results.openLog(commit, p.name)
+	log, err := results.openLog(p)
 	if err != nil {
 		return result{}, err
 	}
 	defer log.Close()
 	// Recorded first, so that a kill leaves no earlier verdict beside the new log.
-	r := result{Verdict: unfinished, Failures: results.read(commit, p.name).Failures}
-	if err := results.write(commit, p.name, r); err != nil {
+	r := result{Verdict: unfinished, Commit: commit, Began: time.Now(), Failures: results.read(p).Failures}
+	if err := results.write(p, r); err != nil {
 		return r, err
 	}
-	began := time.Now()
 	var failure error
 	for _, command := range p.commands() {
 		fmt.Fprintln(log, "$", command)
@@ -53,11 +53,11 @@ func (p part) run(ctx context.Context, results store, commit string) (result, er
 	if err != nil {
 		return r, err
 	}
-	r.Time = time.Since(began)
+	r.Time = time.Since(r.Began)
 	if r.Verdict, r.Detail = p.judge(string(text), failure); r.Verdict == failed {
 		r.Failures++
 	}
-	return r, results.write(commit, p.name, r)
+	return r, results.write(p, r)
 }
 
 func (p part) niceness() string {
@@ -78,32 +78,34 @@ func (p part) commands() []string {
 		parallel = 2 // a guest or a search fills a core
 	}
 	for _, pkg := range slices.Sorted(maps.Keys(p.tests)) {
+		if p.seeds != "" {
+			for _, test := range p.tests[pkg] {
+				commands = append(commands, fmt.Sprintf("%s .ci/campaign %s %s %s", env, p.seeds, pkg, test))
+			}
+			continue
+		}
 		commands = append(commands, fmt.Sprintf("%s go test -count=1 -vet=off -v -timeout 3h -parallel %d -run '^(%s)$' %s",
 			env, parallel, strings.Join(p.tests[pkg], "|"), pkg))
 	}
 	return commands
 }
 
-// environment drops the variables that could shorten a test or give it another binary.
+// environment drops the variables that could shorten a test or give it another binary. It turns Go's
+// test cache off, so that a repeated part really runs.
 func environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, "ISERGATE_") || strings.HasPrefix(v, "TESTFLAGS=") || strings.HasPrefix(v, "MAKEFLAGS=")
+		name, _, _ := strings.Cut(v, "=")
+		return strings.HasPrefix(name, "ISERGATE_") || slices.Contains([]string{"MAKEFLAGS", "OVERLAY", "ARCHES", "KUBERNETES"}, name)
 	})
-	return append(env, "ISERGATE_REQUIRE_ALL=1", "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=netgo,osusergo")
+	return append(env, "ISERGATE_REQUIRE_ALL=1", "TESTFLAGS=-count=1", "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=netgo,osusergo")
 }
 
-var (
-	failureLine = regexp.MustCompile(`--- FAIL: (\S+)`)
-	skipLine    = regexp.MustCompile(`(?m)(?:--- SKIP|^NOT RUN): (.*)`)
-)
+var skipLine = regexp.MustCompile(`(?m)(?:--- SKIP|^NOT RUN): (.*)`)
 
 // judge passes a part only if its commands succeeded, skipped nothing and ran each of its tests.
 func (p part) judge(log string, failure error) (verdict, string) {
 	if failure != nil {
-		if m := failureLine.FindStringSubmatch(log); m != nil {
-			return failed, m[1]
-		}
-		return failed, failure.Error()
+		return failed, cmp.Or(strings.Join(failures(log), ", "), failure.Error())
 	}
 	if m := skipLine.FindStringSubmatch(log); m != nil {
 		return skipped, m[1]
