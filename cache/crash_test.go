@@ -36,7 +36,7 @@ func TestCrash(t *testing.T) {
 				crashRun(t, seed, count)
 			}
 		}) {
-			t.Fatalf("run it again with ISERGATE_SEED=%d", seed)
+			t.Errorf("run it again with ISERGATE_SEED=%d", seed)
 		}
 	}
 }

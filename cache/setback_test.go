@@ -254,7 +254,7 @@ func TestCrashOldMaps(t *testing.T) {
 		if !t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { oldMapsRun(t, seed, count) })
 		}) {
-			t.Fatalf("run it again with ISERGATE_SEED=%d", seed)
+			t.Errorf("run it again with ISERGATE_SEED=%d", seed)
 		}
 	}
 }

@@ -250,60 +250,62 @@ func TestVolumesFindTheirPlaces(t *testing.T) {
 	first, last := testtier.Seeds(t, 10, 10, 500)
 	lost, longest := 0, time.Duration(0)
 	for seed := first; seed <= last; seed++ {
-		w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), machine: meta.NewMachine()},
-			seed: seed, now: time.Unix(0, 0), down: make(map[uuid.UUID]bool), duties: make(steward), balance: balance{moves: 2, lost: 10 * time.Minute}}
-		w.join()
-		for range 300 {
-			if w.IntN(10) == 0 {
-				w.change()
-			}
-			w.step()
-		}
-		clear(w.down)
-		for range 20 {
-			w.step()
-		}
-		if seed%2 == 0 { // one is lost for good, with no volume's only replica
-			for range 6 {
-				w.join()
-			}
-			for range 80 {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(seed, 1)), machine: meta.NewMachine()},
+				seed: seed, now: time.Unix(0, 0), down: make(map[uuid.UUID]bool), duties: make(steward), balance: balance{moves: 2, lost: 10 * time.Minute}}
+			w.join()
+			for range 300 {
+				if w.IntN(10) == 0 {
+					w.change()
+				}
 				w.step()
 			}
-			s := w.machine.State()
-			if i := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool {
-				return n.State == meta.Up && s.Loads()[n.ID].Replicas > 0 && !slices.ContainsFunc(s.Configurations, func(c *meta.Configuration) bool { return len(c.InSync) == 1 && c.Owner == n.ID })
-			}); i >= 0 {
-				w.down[s.Nodes[i].ID] = true
-				lost++
+			clear(w.down)
+			for range 20 {
+				w.step()
 			}
-		}
-		began := w.now
-		for w.now.Sub(began) < w.balance.lost*2 || w.now.Sub(w.moved) < w.balance.lost {
-			if w.now.Sub(began) > 24*time.Hour {
-				w.fail("volumes are still moved: %v", w.settled())
+			if seed%2 == 0 { // one is lost for good, with no volume's only replica
+				for range 6 {
+					w.join()
+				}
+				for range 80 {
+					w.step()
+				}
+				s := w.machine.State()
+				if i := slices.IndexFunc(s.Nodes, func(n *meta.Node) bool {
+					return n.State == meta.Up && s.Loads()[n.ID].Replicas > 0 && !slices.ContainsFunc(s.Configurations, func(c *meta.Configuration) bool { return len(c.InSync) == 1 && c.Owner == n.ID })
+				}); i >= 0 {
+					w.down[s.Nodes[i].ID] = true
+					lost++
+				}
 			}
-			w.step()
-		}
-		if err := w.settled(); err != nil {
-			s := w.machine.State()
-			for _, n := range s.Nodes {
-				t.Logf("node %s in zone %s: %s, down: %v", numbers([]uuid.UUID{n.ID}), n.Zone, n.State, w.down[n.ID])
+			began := w.now
+			for w.now.Sub(began) < w.balance.lost*2 || w.now.Sub(w.moved) < w.balance.lost {
+				if w.now.Sub(began) > 24*time.Hour {
+					w.fail("volumes are still moved: %v", w.settled())
+				}
+				w.step()
 			}
-			for i, c := range s.Configurations {
-				t.Logf("volume %d: %d copies on %s, replicas on %s, owned by %s, in sync: %d", i, s.Volumes[i].Copies, numbers(s.Volumes[i].Placement), numbers(c.Replicas), numbers([]uuid.UUID{c.Owner}), len(c.InSync))
+			if err := w.settled(); err != nil {
+				s := w.machine.State()
+				for _, n := range s.Nodes {
+					t.Logf("node %s in zone %s: %s, down: %v", numbers([]uuid.UUID{n.ID}), n.Zone, n.State, w.down[n.ID])
+				}
+				for i, c := range s.Configurations {
+					t.Logf("volume %d: %d copies on %s, replicas on %s, owned by %s, in sync: %d", i, s.Volumes[i].Copies, numbers(s.Volumes[i].Placement), numbers(c.Replicas), numbers([]uuid.UUID{c.Owner}), len(c.InSync))
+				}
+				w.fail("%v", err)
 			}
-			w.fail("%v", err)
-		}
-		longest = max(longest, w.moved.Sub(began))
-		// Another leader sees nothing to do either.
-		w.duties, w.balance.copying, w.balance.calm, w.moved = make(steward), nil, w.now, time.Time{}
-		for range 100 {
-			w.step()
-		}
-		if !w.moved.IsZero() {
-			w.fail("a cluster at rest was stirred up")
-		}
+			longest = max(longest, w.moved.Sub(began))
+			// Another leader sees nothing to do either.
+			w.duties, w.balance.copying, w.balance.calm, w.moved = make(steward), nil, w.now, time.Time{}
+			for range 100 {
+				w.step()
+			}
+			if !w.moved.IsZero() {
+				w.fail("a cluster at rest was stirred up")
+			}
+		})
 	}
 	t.Logf("volumes were moved for up to %v after the last fault; in %d of %d runs a node was lost for good", longest, lost, last-first+1)
 	if lost < int(last/4) {

@@ -98,49 +98,51 @@ func TestUnevenClusters(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	from, to := testtier.Seeds(t, 14, 14, 700)
 	for seed := from; seed <= to; seed++ {
-		w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(seed, 2)), machine: meta.NewMachine()},
-			seed: seed, now: time.Unix(0, 0), duties: make(steward), balance: balance{moves: 4, lost: 5 * time.Minute}}
-		demands := map[uuid.UUID]VolumeUse{}
-		step := func() {
-			s := w.machine.State()
-			warm := w.balance.successors(s)
-			w.balance.reports = reported(s, func(c *meta.Configuration, node uuid.UUID) VolumeUse {
-				switch d := demands[c.Volume]; node {
-				case c.Owner:
-					if s.IsWitness(node) {
-						w.fail("a witness owns a volume")
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			w := &country{clockwork: clockwork{T: t, Rand: rand.New(rand.NewPCG(seed, 2)), machine: meta.NewMachine()},
+				seed: seed, now: time.Unix(0, 0), duties: make(steward), balance: balance{moves: 4, lost: 5 * time.Minute}}
+			demands := map[uuid.UUID]VolumeUse{}
+			step := func() {
+				s := w.machine.State()
+				warm := w.balance.successors(s)
+				w.balance.reports = reported(s, func(c *meta.Configuration, node uuid.UUID) VolumeUse {
+					switch d := demands[c.Volume]; node {
+					case c.Owner:
+						if s.IsWitness(node) {
+							w.fail("a witness owns a volume")
+						}
+						return VolumeUse{Load: d.Load * (90 + w.Int64N(21)) / 100, HotBytes: d.HotBytes}
+					case warm[c.Volume]:
+						return VolumeUse{HotBytes: d.HotBytes, Warm: true}
 					}
-					return VolumeUse{Load: d.Load * (90 + w.Int64N(21)) / 100, HotBytes: d.HotBytes}
-				case warm[c.Volume]:
-					return VolumeUse{HotBytes: d.HotBytes, Warm: true}
-				}
-				return VolumeUse{}
-			})
-			w.step()
-		}
-		zones := []int{1, 2, 2, 3, 5}[w.IntN(5)]
-		for n := range 3 + int(seed%14) {
-			node := &meta.Node{ID: nodeID(n), Server: nodeID(n), Name: fmt.Sprint(n), Address: "a", State: meta.Up, Knows: meta.SupportedLevel(),
-				Zone: fmt.Sprint(min(w.IntN(zones), w.IntN(zones+1))), Witness: n == 2 && w.IntN(3) == 0}
-			w.update(func(s *meta.State) { meta.Put(&s.Nodes, node) })
-			step()
-			for range 1 + w.IntN(3) {
-				v := &meta.Volume{ID: uuid.UUID{0: 'v', 15: byte(len(demands))}, Name: fmt.Sprint(len(demands)), Policy: cache.DefaultPolicy, FirstEpoch: 1}
-				if err := begin(w.machine.State(), v, nodeID(w.IntN(3)), nil); err != nil {
-					t.Fatal(err)
-				}
-				demands[v.ID] = VolumeUse{Load: w.Int64N(2) << w.IntN(16), HotBytes: 1 << (18 + w.IntN(12))}
-				w.update(func(s *meta.State) { meta.Put(&s.Volumes, v) })
+					return VolumeUse{}
+				})
+				w.step()
 			}
-		}
-		for began := w.now; w.now.Sub(began) < time.Minute*5 || w.now.Sub(w.moved) < 3*w.balance.lost; step() {
-			if w.now.Sub(began) > 3*time.Hour {
-				w.fail("volumes are still moved")
+			zones := []int{1, 2, 2, 3, 5}[w.IntN(5)]
+			for n := range 3 + int(seed%14) {
+				node := &meta.Node{ID: nodeID(n), Server: nodeID(n), Name: fmt.Sprint(n), Address: "a", State: meta.Up, Knows: meta.SupportedLevel(),
+					Zone: fmt.Sprint(min(w.IntN(zones), w.IntN(zones+1))), Witness: n == 2 && w.IntN(3) == 0}
+				w.update(func(s *meta.State) { meta.Put(&s.Nodes, node) })
+				step()
+				for range 1 + w.IntN(3) {
+					v := &meta.Volume{ID: uuid.UUID{0: 'v', 15: byte(len(demands))}, Name: fmt.Sprint(len(demands)), Policy: cache.DefaultPolicy, FirstEpoch: 1}
+					if err := begin(w.machine.State(), v, nodeID(w.IntN(3)), nil); err != nil {
+						t.Fatal(err)
+					}
+					demands[v.ID] = VolumeUse{Load: w.Int64N(2) << w.IntN(16), HotBytes: 1 << (18 + w.IntN(12))}
+					w.update(func(s *meta.State) { meta.Put(&s.Volumes, v) })
+				}
 			}
-		}
-		if s := w.machine.State(); len(w.balance.planned) > 0 || s.Redundancy() != (meta.Redundancy{Volumes: len(demands)}) {
-			w.fail("at rest, %v is planned, with %+v", w.balance.planned, s.Redundancy())
-		}
-		w.checkSurvival()
+			for began := w.now; w.now.Sub(began) < time.Minute*5 || w.now.Sub(w.moved) < 3*w.balance.lost; step() {
+				if w.now.Sub(began) > 3*time.Hour {
+					w.fail("volumes are still moved")
+				}
+			}
+			if s := w.machine.State(); len(w.balance.planned) > 0 || s.Redundancy() != (meta.Redundancy{Volumes: len(demands)}) {
+				w.fail("at rest, %v is planned, with %+v", w.balance.planned, s.Redundancy())
+			}
+			w.checkSurvival()
+		})
 	}
 }

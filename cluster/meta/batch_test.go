@@ -3,6 +3,7 @@ package meta
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"testing"
 
 	"github.com/isergate/isergate/internal/testtier"
@@ -13,13 +14,15 @@ func TestBatchEqualsItsChanges(t *testing.T) {
 	first, last := testtier.Seeds(t, 12, 12, 1000)
 	applied, skipped := 0, 0
 	for seed := first; seed <= last; seed++ {
-		w := newWorld(seed)
-		for range 30 {
-			for range 15 {
-				w.next(t)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			w := newWorld(seed)
+			for range 30 {
+				for range 15 {
+					w.next(t)
+				}
+				w.batch(t, &applied, &skipped)
 			}
-			w.batch(t, &applied, &skipped)
-		}
+		})
 	}
 	if applied < 20 || skipped < 20 {
 		t.Errorf("%d changes were applied and %d skipped", applied, skipped)

@@ -206,44 +206,46 @@ func TestReplicasAgree(t *testing.T) {
 	first, last := testtier.Seeds(t, 12, 12, 1000)
 	done := map[string]int{}
 	for seed := first; seed <= last; seed++ {
-		w, other := newWorld(seed), NewMachine()
-		for range 500 {
-			before := w.m.State()
-			tables := before.Draft()
-			text, out := w.next(t)
-			after := w.m.State()
-			if !reflect.DeepEqual(before, tables) {
-				t.Fatalf("seed %d: %s modified the previous state", seed, text)
-			}
-			if err := after.Check(); err != nil {
-				t.Fatalf("seed %d, entry %d: %v after %s", seed, w.index, err, text)
-			}
-			c, err := Decode(text)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if out.Err != nil && w.index%8 == 0 && !bytes.Equal(content(t, before), content(t, after)) {
-				t.Fatalf("seed %d: %s was refused (%v) and changed something", seed, text, out.Err)
-			}
-			if out.Err == nil && out.Index == w.index {
-				done[kindOf(c)]++
-			}
-			if err := moved(before, after, c); err != nil {
-				t.Fatalf("seed %d, entry %d: %v after %s", seed, w.index, err, text)
-			}
-			twin, err := other.Apply(w.index, 1+w.index/100, text)
-			if err != nil || twin.Index != out.Index || fmt.Sprint(twin.Err) != fmt.Sprint(out.Err) || errors.Is(twin.Err, ErrConflict) != errors.Is(out.Err, ErrConflict) {
-				t.Fatalf("seed %d: %v, %v here and %v there", seed, err, out, twin)
-			}
-			if w.one(100) {
-				if other, err = Restore(bytes.NewReader(encoded(t, other))); err != nil {
-					t.Fatalf("seed %d: %v", seed, err)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			w, other := newWorld(seed), NewMachine()
+			for range 500 {
+				before := w.m.State()
+				tables := before.Draft()
+				text, out := w.next(t)
+				after := w.m.State()
+				if !reflect.DeepEqual(before, tables) {
+					t.Fatalf("seed %d: %s modified the previous state", seed, text)
+				}
+				if err := after.Check(); err != nil {
+					t.Fatalf("seed %d, entry %d: %v after %s", seed, w.index, err, text)
+				}
+				c, err := Decode(text)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if out.Err != nil && w.index%8 == 0 && !bytes.Equal(content(t, before), content(t, after)) {
+					t.Fatalf("seed %d: %s was refused (%v) and changed something", seed, text, out.Err)
+				}
+				if out.Err == nil && out.Index == w.index {
+					done[kindOf(c)]++
+				}
+				if err := moved(before, after, c); err != nil {
+					t.Fatalf("seed %d, entry %d: %v after %s", seed, w.index, err, text)
+				}
+				twin, err := other.Apply(w.index, 1+w.index/100, text)
+				if err != nil || twin.Index != out.Index || fmt.Sprint(twin.Err) != fmt.Sprint(out.Err) || errors.Is(twin.Err, ErrConflict) != errors.Is(out.Err, ErrConflict) {
+					t.Fatalf("seed %d: %v, %v here and %v there", seed, err, out, twin)
+				}
+				if w.one(100) {
+					if other, err = Restore(bytes.NewReader(encoded(t, other))); err != nil {
+						t.Fatalf("seed %d: %v", seed, err)
+					}
 				}
 			}
-		}
-		if !bytes.Equal(encoded(t, w.m), encoded(t, other)) {
-			t.Fatalf("seed %d: the machines differ", seed)
-		}
+			if !bytes.Equal(encoded(t, w.m), encoded(t, other)) {
+				t.Fatalf("seed %d: the machines differ", seed)
+			}
+		})
 	}
 	t.Log(done)
 	for _, kind := range []string{"update", "renew", "expire", "takeover", "reconfigure", "handover"} {

@@ -2,7 +2,9 @@ package replication
 
 import (
 	"fmt"
+	"maps"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -72,28 +74,31 @@ func (c *tally) String() string {
 	return strings.Join(s, ", ")
 }
 
-// TestSimulation runs many seeds, and tells the story of the first that breaks a rule.
+// TestSimulation runs many seeds, names all that break a rule, and tells the story of the first.
 func TestSimulation(t *testing.T) {
 	from, to := testtier.Seeds(t, 500, 4000, 210_000)
 	if from == to {
 		w := simulate(from, true)
 		t.Logf("the story of seed %d:\n%s", from, strings.Join(w.story, "\n"))
 	}
-	var next, failed atomic.Uint64
+	var next atomic.Uint64
 	next.Store(from)
-	failed.Store(to + 1)
-	var mu sync.Mutex // guards total
+	var mu sync.Mutex // guards total and failed
+	failed := map[uint64]string{}
 	var total tally
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			var sum tally
-			for seed := next.Add(1) - 1; seed < failed.Load(); seed = next.Add(1) - 1 {
+			for seed := next.Add(1) - 1; seed <= to; seed = next.Add(1) - 1 {
 				w := simulate(seed, false)
 				for i, n := range w.count {
 					sum[i] += n
 				}
-				for first := failed.Load(); w.wrong != "" && seed < first && !failed.CompareAndSwap(first, seed); first = failed.Load() {
+				if w.wrong != "" {
+					mu.Lock()
+					failed[seed] = w.wrong
+					mu.Unlock()
 				}
 			}
 			mu.Lock()
@@ -104,9 +109,14 @@ func TestSimulation(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	if seed := failed.Load(); seed <= to {
-		w := simulate(seed, true)
-		t.Fatalf("seed %d: %s\nthe end of the story:\n%s", seed, w.wrong, strings.Join(w.story[max(0, len(w.story)-150):], "\n"))
+	for i, seed := range slices.Sorted(maps.Keys(failed)) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			t.Error(failed[seed])
+			if i == 0 {
+				story := simulate(seed, true).story
+				t.Logf("the end of the story:\n%s", strings.Join(story[max(0, len(story)-150):], "\n"))
+			}
+		})
 	}
 	t.Logf("campaign: %d seeds: %v", to-from+1, &total)
 	for i, n := range total { // safety is not for want of trying

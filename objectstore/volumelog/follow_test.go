@@ -196,59 +196,61 @@ func TestFollowCampaign(t *testing.T) {
 	from, to := faultSeeds(t, 20, 10)
 	resets, failed := 0, 0
 	for seed := from; seed < to; seed++ {
-		rng := rand.New(rand.NewPCG(seed, 1))
-		b, id := newCollected(), uuid.New()
-		o, _ := attach(t, b, id, want(1, 1, 0), "a")
-		tags, followers := "", []*follower{newFollower(t, b, id)}
-		down := errors.New("down")
-		for step := range 60 {
-			switch n := rng.IntN(12); {
-			case n == 0:
-				_, lsn, _ := o.Stored()
-				o, _ = attach(t, b, id, want(o.Epoch()+1+rng.Uint64N(2), o.Generation(), lsn), string(rune('b'+step%25)))
-			case n == 1 && len(tags) > 0:
-				o, _ = restore(t, b, id, string(rune('b'+step%25)))
-			case n == 2 && len(tags) > 0:
-				if p, _, _ := o.Stored(); p.Seq > 1 {
-					if m := o.checkpoint(); rng.IntN(2) == 0 {
-						b.collect(id, m.Position)
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			rng := rand.New(rand.NewPCG(seed, 1))
+			b, id := newCollected(), uuid.New()
+			o, _ := attach(t, b, id, want(1, 1, 0), "a")
+			tags, followers := "", []*follower{newFollower(t, b, id)}
+			down := errors.New("down")
+			for step := range 60 {
+				switch n := rng.IntN(12); {
+				case n == 0:
+					_, lsn, _ := o.Stored()
+					o, _ = attach(t, b, id, want(o.Epoch()+1+rng.Uint64N(2), o.Generation(), lsn), string(rune('b'+step%25)))
+				case n == 1 && len(tags) > 0:
+					o, _ = restore(t, b, id, string(rune('b'+step%25)))
+				case n == 2 && len(tags) > 0:
+					if p, _, _ := o.Stored(); p.Seq > 1 {
+						if m := o.checkpoint(); rng.IntN(2) == 0 {
+							b.collect(id, m.Position)
+						}
+						if _, err := o.CollectCheckpoints(ctx); err != nil {
+							t.Fatal(err)
+						}
 					}
-					if _, err := o.CollectCheckpoints(ctx); err != nil {
+				case n == 3 && len(followers) < 5:
+					followers = append(followers, newFollower(t, b, id))
+				case n < 8:
+					p, lsn, _ := o.Stored()
+					end := lsn + 1 + rng.Uint64N(3)
+					if err := o.put(p.Seq, lsn+1, end); err != nil {
 						t.Fatal(err)
 					}
-				}
-			case n == 3 && len(followers) < 5:
-				followers = append(followers, newFollower(t, b, id))
-			case n < 8:
-				p, lsn, _ := o.Stored()
-				end := lsn + 1 + rng.Uint64N(3)
-				if err := o.put(p.Seq, lsn+1, end); err != nil {
-					t.Fatal(err)
-				}
-				for range end - lsn {
-					tags += o.tag
-				}
-			default:
-				f := followers[rng.IntN(len(followers))]
-				before := f.img.resets
-				b.failNth(1+rng.IntN(12), down)
-				_, err := f.follow(b, uint64(len(tags)))
-				b.failNth(0, nil)
-				if err != nil {
-					failed++
-					if !errors.Is(err, down) {
-						t.Fatalf("seed %d, step %d: %v", seed, step, err)
+					for range end - lsn {
+						tags += o.tag
+					}
+				default:
+					f := followers[rng.IntN(len(followers))]
+					before := f.img.resets
+					b.failNth(1+rng.IntN(12), down)
+					_, err := f.follow(b, uint64(len(tags)))
+					b.failNth(0, nil)
+					if err != nil {
+						failed++
+						if !errors.Is(err, down) {
+							t.Fatalf("seed %d, step %d: %v", seed, step, err)
+						}
+					}
+					f.reaches(uint64(len(tags)), tags)
+					if before > 0 {
+						resets += f.img.resets - before
 					}
 				}
-				f.reaches(uint64(len(tags)), tags)
-				if before > 0 {
-					resets += f.img.resets - before
+				if t.Failed() {
+					t.Fatalf("seed %d, step %d", seed, step)
 				}
 			}
-			if t.Failed() {
-				t.Fatalf("seed %d, step %d", seed, step)
-			}
-		}
+		})
 	}
 	t.Logf("campaign: seeds %d to %d of followers of several owners; %d calls met with a failure, %d began anew from a checkpoint", from, to-1, failed, resets)
 	if to-from > 5 && (failed == 0 || resets == 0) {

@@ -773,11 +773,13 @@ func TestSimulation(t *testing.T) {
 		return
 	}
 	goals, times := make(map[string]int), make(map[string]int)
-	for seed := uint64(1); seed <= uint64(seeds) && !t.Failed(); seed++ {
-		for g, n := range runSim(t, seed, 600) {
-			goals[g]++
-			times[g] += n
-		}
+	for seed := uint64(1); seed <= uint64(seeds); seed++ {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			for g, n := range runSim(t, seed, 600) {
+				goals[g]++
+				times[g] += n
+			}
+		})
 	}
 	table := fmt.Sprintf("campaign: seeds 1 to %d of several owners on one bucket", seeds)
 	// Safety is not for want of trying.
