@@ -2,14 +2,16 @@
 # make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
-# make test    installs what it needs (Debian, Ubuntu), then runs lint, package tests, simulations and the real binary
+# make test    installs what it needs (Debian, Ubuntu), then runs package tests, simulations and the real binary
+# make test-smoke  a short sample of test-system; .ci/run adds it to test and lint
 # make test-system  as root, installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
-# make lint    formatting, go.mod, vet, staticcheck, the released Go API, and whether .ci/mutants still fits the code
+# make lint    formatting, go.mod, vet, staticcheck, the released Go API, and the tools in .ci
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
 # make qualify  every tier on one commit, resumable, with one table; PARTS="test fuzz" repeats parts
 # make test-race  all fast tests under the race detector
+# make test-race-sites  only the gateway package, with its simulated sites, under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   I/O beside tgt and the last release, in about 17 minutes; BENCHFLAGS=-help lists the options
@@ -25,6 +27,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: test-smoke test-race-sites
 .PHONY: install-quick test-system test-long test-lab test-models test-releases test-soak test-race qualify
 
 build:
@@ -38,11 +41,15 @@ dist:
 	deploy/dist
 
 check:
-	.ci/test short lint api lint-system
+	.ci/test short lint api tools lint-system
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
-test: install-quick build
-	ISERGATE_REQUIRE_ALL=1 .ci/test unit e2e lint api disk
+test: install-quick
+	ISERGATE_REQUIRE_ALL=1 .ci/test unit e2e disk
+
+test-smoke:
+	.ci/install smoke
+	ISERGATE_REQUIRE_ALL=1 .ci/test race-core kernel smoke web drivers
 
 SYSTEM_STEPS := system race guest race-e2e bench web drivers lint-system
 test-system: install
@@ -67,7 +74,7 @@ install:
 	.ci/install
 
 lint:
-	.ci/test lint api lint-system
+	.ci/test lint api tools lint-system
 
 unit:
 	ISERGATE_REQUIRE_ALL=1 .ci/test e2e unit system guest
@@ -97,6 +104,9 @@ test-soak: install
 
 test-race: install
 	ISERGATE_REQUIRE_ALL=1 .ci/test race-all
+
+test-race-sites: install
+	ISERGATE_REQUIRE_ALL=1 .ci/test race-sites
 
 qualify: install
 	go run ./.ci/qualify $(PARTS)

@@ -173,7 +173,7 @@ func build(ctx context.Context, out, downloads string, progress io.Writer) error
 		return nil
 	}
 	guest := filepath.Join(files, "guest")
-	agent := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags=-s -w", "-o", filepath.Join(guest, "agent"), filepath.Join(files, "agent", "main.go"))
+	agent := exec.CommandContext(ctx, "go", "build", "-trimpath", "-gcflags=all=-dwarf=false", "-ldflags=-s -w", "-o", filepath.Join(guest, "agent"), filepath.Join(files, "agent", "main.go"))
 	agent.Dir = files // outside every module: it needs none
 	agent.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH=amd64", "GOFLAGS=", "GOWORK=off")
 	if err := run(agent); err != nil {

@@ -117,6 +117,15 @@ func (l *linux) calm() {
 	}
 }
 
+// TestLinuxOverISER is the part of TestLinux that continuous integration has time for.
+func TestLinuxOverISER(t *testing.T) {
+	t.Parallel()
+	l := newLinux(t)
+	l.step("both at once", "both", true, (*linux).bothAtOnce)
+	l.step("depth", "iser", true, (*linux).depth)
+	l.calm()
+}
+
 func TestLinux(t *testing.T) {
 	t.Parallel()
 	l := newLinux(t)
