@@ -199,7 +199,7 @@ func (r *backupRig) restoreBackup(current bool) {
 func TestBackupIsRestorableAtEveryMoment(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	// Seed 7 interrupts the copy of a clone between its flatten and its next checkpoint.
-	from, to := testtier.Seeds(t, 1, 3, 200)
+	from, to := testtier.Seeds(t, 1, testtier.System.Pick(1, 3), 200)
 	for seed := from; seed <= to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withFamily(t, func(t *testing.T, site *familyRig) {

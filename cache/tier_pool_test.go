@@ -273,7 +273,7 @@ func TestOnlyHeavyWritersWaitForASpare(t *testing.T) {
 // Readers race with exchanges, compaction and moves, between power cuts and an operator's mistakes.
 func TestPoolUnderFaults(t *testing.T) {
 	const size, idle = 8 << 20, 1 << 20
-	first, last := testtier.Seeds(t, 1, 4, 200)
+	first, last := testtier.Seeds(t, 1, testtier.System.Pick(1, 4), 200)
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(uint64(seed), 6))

@@ -309,7 +309,7 @@ func TestOwnerRefusesWhatAStaleNodeForwards(t *testing.T) {
 // Each call is cancelled at a random moment, and then repeated on another node.
 func TestAttachCyclesLeaveNothing(t *testing.T) {
 	onEachPlatformIfLong(t, func(p *platform) {
-		const cycles = 200
+		cycles := testtier.System.Pick(40, 200)
 		p.create("v")
 		random := rand.New(rand.NewPCG(1, 2))
 		interrupt := func(call func(context.Context) error) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -42,7 +43,7 @@ func TestRestoresOutrunTheFlatten(t *testing.T) {
 }
 
 func TestDeepCloneIsFlattenedAfterACrash(t *testing.T) {
-	for _, nodes := range []int{1, 3} {
+	for _, nodes := range []int{1, 3}[:testtier.System.Pick(1, 2)] {
 		runChurnSite(t, siteOptions{nodes: nodes, keys: sharedKey.keys}, func(t *testing.T, s churnSite) {
 			const deep = 16
 			ctx, link := t.Context(), s.link(s.options.bucket)

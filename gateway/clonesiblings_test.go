@@ -6,11 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func TestClonesOfADeepTemplateStayThin(t *testing.T) {
-	for _, nodes := range []int{1, 3} {
+	for _, nodes := range []int{1, 3}[:testtier.System.Pick(1, 2)] {
 		runChurnSite(t, siteOptions{nodes: nodes, keys: sharedKey.keys}, func(t *testing.T, s churnSite) {
 			const deep = 16
 			wantDepth := func(name string, want int) {

@@ -63,7 +63,7 @@ func (n *simNode) healthy() error {
 
 func TestReplacementCanBeInterrupted(t *testing.T) {
 	moments := []time.Duration{3, 30, 1500, 0, 10, 300, 4000, 20000}
-	for _, after := range moments[:testtier.Long.Pick(3, len(moments))] {
+	for _, after := range moments[:testtier.Long.Pick(testtier.System.Pick(1, 3), len(moments))] {
 		for _, wiped := range []bool{false, true} {
 			runWorld(t, 1, func(w *simWorld) {
 				t := w.t

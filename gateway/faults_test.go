@@ -82,6 +82,9 @@ func TestBucketFaultsOutlastTheirNode(t *testing.T) {
 		nodes, level int
 	}{{"collection_failing", 1, 0}, {"collection_failing", 1, 4}, {"collection_failing", 3, 0}, {"bucket_unsafe", 1, 0}, {"bucket_unsafe", 3, 0}} {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			if c.nodes > 1 {
+				testtier.System.Only(t)
+			}
 			runWorld(t, 1, func(w *simWorld) {
 				t, ctx, b := w.t, w.t.Context(), w.newBucket("a")
 				site := w.newSite("a", siteOptions{bucket: b, nodes: c.nodes, level: c.level, configure: func(c *config.Config) { c.Scrub.Disabled = true }})

@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/cost"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -264,6 +265,7 @@ func TestCostMatchesTheStores(t *testing.T) {
 }
 
 func TestCostMatchesTheStoresInCluster(t *testing.T) {
+	testtier.System.Only(t)
 	runWorld(t, 1, func(w *simWorld) {
 		t, s := w.t, newBilledSite(w, 3)
 		ctx := t.Context()
@@ -439,6 +441,7 @@ func recurring(t *testing.T, s *worldSite) map[string]int64 {
 }
 
 func TestSetUpAndFailoverAreNotExtrapolated(t *testing.T) {
+	testtier.System.Only(t)
 	runWorld(t, 1, func(w *simWorld) {
 		const volumes = 12
 		t, ctx := w.t, w.t.Context()

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 	iscsiclient "github.com/isergate/isergate/iser/initiator"
 )
 
@@ -118,6 +119,9 @@ func (s *earlyAckSite) ownAll(node int) {
 func TestOrderlyStopReportsNoLoss(t *testing.T) {
 	for _, zones := range []string{"abc", "abw"} {
 		t.Run(zones, func(t *testing.T) {
+			if zones != "abc" {
+				testtier.System.Only(t)
+			}
 			runWorld(t, 1, func(w *simWorld) {
 				s := newEarlyAckSite(w, zones)
 				for _, c := range []struct {

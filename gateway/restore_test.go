@@ -12,11 +12,13 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // Time is simulated, so it counts the rounds of requests and nothing else.
 func TestRestoreAllOf200Volumes(t *testing.T) {
+	testtier.System.Only(t)
 	const volumes, requestsEach, limit = 200, 100, 30 * time.Second
 	if testing.Short() {
 		t.Skip("creates and restores many volumes")

@@ -73,6 +73,9 @@ func TestSlowNodeIsAvoided(t *testing.T) {
 		link bool
 	}{"replica's disk": {2, false}, "replica's link": {2, true}, "owner's disk": {0, false}, "owner's link": {0, true}} {
 		t.Run(name, func(t *testing.T) {
+			if name != "owner's disk" {
+				testtier.System.Only(t)
+			}
 			runSlowSite(t, func(t *testing.T, s slowSite) {
 				n := s.nodes[c.node]
 				delay, raft := &n.syncDelay, n.gateway().member.Raft

@@ -12,6 +12,7 @@ import (
 )
 
 func TestTrickleCostsFewRequestsPerObject(t *testing.T) {
+	testtier.System.Only(t)
 	testtier.SlowUnderRace(t)
 	runWorld(t, 1, func(w *simWorld) {
 		t, b := w.t, w.newBucket("first")

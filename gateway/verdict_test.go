@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -101,6 +102,9 @@ func TestOwnerWithoutBucketHandsOver(t *testing.T) {
 		"uploads denied": func(n *simNode) { n.bucketFault.Store(new(denyUploads)) },
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "refused" {
+				testtier.System.Only(t)
+			}
 			runVerdictSite(t, name == "refused", "object", func(t *testing.T, s verdictSite) {
 				n := s.nodes[0]
 				lose(n)
@@ -213,6 +217,9 @@ func TestNodeThatLosesLargePacketsHandsOver(t *testing.T) {
 		"forwarder": {1, false, "quorum"}, "witness": {2, true, "quorum"},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "owner and leader" {
+				testtier.System.Only(t)
+			}
 			runVerdictSite(t, c.witness, "quorum", func(t *testing.T, s verdictSite) {
 				n := s.nodes[c.node]
 				noError(t, errorOf(n.client.ChangeVolume(t.Context(), "v", api.ChangeVolume{Ack: &c.ack, Flush: &c.ack})))

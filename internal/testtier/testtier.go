@@ -19,7 +19,7 @@ type Tier string
 
 // The value of each tier is its name in lower case.
 const (
-	System   Tier = "system"   // needs software that "make test" does not install, or counts costs at scale
+	System   Tier = "system"   // needs software that "make test" does not install, repeats a test, or counts costs at scale
 	Long     Tier = "long"     // large sizes, long waits, and every variant of a test
 	Lab      Tier = "lab"      // needs a guest, a hypervisor or a platform's software
 	Models   Tier = "models"   // exhaustive model checks

@@ -348,7 +348,7 @@ func TestClose(t *testing.T) {
 func TestManyRequests(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	n := 10000
-	if testing.Short() {
+	if testing.Short() || !testtier.System.On() {
 		n = 1000
 	}
 	r := newRig(t, settings{server: iscsi.Options{MaxLogins: 200, MaxLoginsPerAddress: 50}})

@@ -174,6 +174,7 @@ func (r *rig) stored() (bytes int64) {
 
 // Each hour an eighth of the volume is written, nine tenths of that to a tenth of its blocks.
 func TestCompactionUnderRollingSnapshots(t *testing.T) {
+	testtier.System.Only(t)
 	testtier.SlowUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
 		const size, blocks, keep = 8 << 20, 2048, 2

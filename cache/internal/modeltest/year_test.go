@@ -101,6 +101,7 @@ type year struct {
 // TestYear runs the disks of the reference site, and an archive with monthly snapshots and free downloads.
 // It checks their content and their costs every day.
 func TestYear(t *testing.T) {
+	testtier.System.Only(t)
 	c := shortYear
 	if testtier.Long.On() {
 		c = wholeYear

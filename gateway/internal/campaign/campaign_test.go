@@ -34,7 +34,7 @@ const (
 // TestOperatorActions runs the seeds that ISERGATE_SEEDS names: a count, or a range such as 7-7.
 func TestOperatorActions(t *testing.T) {
 	t.Parallel()
-	first, last := testtier.Seeds(t, 5, 6, 2000)
+	first, last := testtier.Seeds(t, testtier.System.Pick(3, 5), testtier.System.Pick(3, 6), 2000)
 	if testing.Short() && first == 1 && last > 1 {
 		first++ // no cluster
 	}

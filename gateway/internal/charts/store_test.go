@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 var (
@@ -69,6 +71,7 @@ func (n *node) diskBytes() (total int64) {
 }
 
 func TestThirtyDaysAreKeptAndBounded(t *testing.T) {
+	testtier.System.Only(t)
 	synctest.Test(t, func(t *testing.T) {
 		n := start(t, t.TempDir(), 1)
 		var stall int64

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // inBothModes runs a scenario on a standalone node and on a cluster of three. Afterwards an
@@ -22,6 +23,9 @@ func inBothModes(t *testing.T, scenario func(t *testing.T, site []*node)) {
 	t.Parallel()
 	for mode, size := range map[string]int{"standalone": 1, "cluster": 3} {
 		t.Run(mode, func(t *testing.T) {
+			if size > 1 {
+				testtier.System.Only(t)
+			}
 			if size > 1 && testing.Short() {
 				t.Skip("waits for elections")
 			}

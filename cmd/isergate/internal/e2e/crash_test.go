@@ -178,7 +178,7 @@ func TestKillWhileWriting(t *testing.T) {
 		{"object over all", "object", 3, []transport{overISER, overTCP, onStream}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			rounds, rng := crashRounds(t, testtier.Soak.Pick(c.rounds, 30))
+			rounds, rng := crashRounds(t, testtier.Soak.Pick(testtier.System.Pick(2, c.rounds), 30))
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", c.level, "--flush", c.level, "--target", crashTarget)
 			h := newHistory(t, rng)

@@ -112,7 +112,7 @@ func TestFilesystemImage(t *testing.T) {
 	for _, store := range stores {
 		size := 384 // more than the journal holds
 		switch {
-		case testing.Short():
+		case testing.Short() || !testtier.System.On():
 			size = 32
 		case testtier.Long.On():
 			size = 1024

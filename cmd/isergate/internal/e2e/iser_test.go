@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
@@ -270,7 +271,7 @@ func sockets(t *testing.T, pid int) (n int) {
 func TestManyMPARequests(t *testing.T) {
 	t.Parallel()
 	count := 10000
-	if testing.Short() {
+	if testing.Short() || !testtier.System.On() {
 		count = 2000
 	}
 	g := newGateway(t, "--open").withoutGarbage().start()

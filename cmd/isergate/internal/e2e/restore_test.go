@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -19,6 +20,9 @@ func inBothModes(t *testing.T, test func(t *testing.T, g, other *gatewayProcess,
 	need(t, "qemu-io")
 	for name, clustered := range map[string]bool{"standalone": false, "cluster": true} {
 		t.Run(name, func(t *testing.T) {
+			if clustered {
+				testtier.System.Only(t)
+			}
 			t.Parallel()
 			other := newGateway(t, "--open").start()
 			if clustered {

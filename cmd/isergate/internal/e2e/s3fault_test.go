@@ -137,7 +137,7 @@ func TestStoreFaults(t *testing.T) {
 	const together = 2 // faults of which there is much in one round
 	gateways := 4
 	rounds := (len(faults) + gateways*together - 1) / (gateways * together)
-	if testing.Short() {
+	if testing.Short() || !testtier.System.On() {
 		gateways, rounds = 2, 1
 	}
 	rounds, rng := crashRounds(t, testtier.Soak.Pick(rounds, 15))
