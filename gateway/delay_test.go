@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/internal/sitesetup"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const testDelay = 2 * time.Minute
@@ -122,9 +123,10 @@ func TestTokensPurgeWaitsForTheDelay(t *testing.T) {
 
 // The volume's own time in the trash has long run out when a token ends its hold.
 func TestPurgeWaitsForTheDelayAfterItsLastHold(t *testing.T) {
-	for _, hold := range []string{"retained", "mapped"} {
+	for hold, nodes := range map[string]int{"retained": 1, "mapped": testtier.Long.Pick(1, 3)} {
 		t.Run(hold, func(t *testing.T) {
-			onDelayedSites(t, func(s *delayedSite) {
+			runWorld(t, 1, func(w *simWorld) {
+				s := newDelayedSite(w, nodes)
 				ctx, id := s.t.Context(), s.volume("v").UUID
 				noError(s.t, errorOf(s.socket.CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s", Retain: hold == "retained"})))
 				if hold == "mapped" {
@@ -155,9 +157,9 @@ func TestPurgeWaitsForTheDelayAfterItsLastHold(t *testing.T) {
 
 // A group is taken again when one volume lacks the period's snapshot and the scheduler starts anew.
 func TestRepeatedGroupDisplacesNoSnapshot(t *testing.T) {
-	onDelayedSites(t, func(s *delayedSite) {
+	runWorld(t, 1, func(w *simWorld) {
 		const period = 2 * time.Minute
-		ctx := s.t.Context()
+		s, ctx := newDelayedSite(w, testtier.Long.Pick(1, 3)), w.t.Context()
 		noError(s.t, errorOf(s.socket.CreateVolume(ctx, api.CreateVolume{Name: "other", SizeBytes: 1 << 20})))
 		spec := api.ScheduleSpec{Name: "auto", Volumes: []string{"v", "other"}, EverySeconds: period.Seconds(), Keep: 2}
 		noError(s.t, errorOf(s.socket.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec})))
