@@ -326,7 +326,8 @@ func violations(pkgs []pkg) []string {
 	}
 	for _, p := range linked(pkgs) {
 		for _, imported := range p.Imports {
-			if matches(testSupport, imported) {
+			detectsTests := p.ImportPath == module+"/internal/invariants" && imported == "testing"
+			if matches(testSupport, imported) && !detectsTests {
 				out = append(out, fmt.Sprintf("%s imports %s: test support stays out of the binary", p.ImportPath, imported))
 			}
 		}

@@ -73,6 +73,7 @@ func (b *budget) tryAcquire(n int64) bool {
 		b.used -= n
 		return false
 	}
+	b.assertTakenLocked()
 	return true
 }
 
@@ -90,6 +91,7 @@ func (b *budget) acquire(ctx context.Context, w *budgetWaiter, deadline time.Tim
 	}
 	if b.head == nil && b.fitsLocked(n) {
 		b.used += n
+		b.assertTakenLocked()
 		delay := b.delayLocked()
 		b.mu.Unlock()
 		if delay > 0 {
@@ -176,6 +178,7 @@ func (b *budget) grantLocked() {
 		w := b.head
 		b.removeLocked(w)
 		b.used += w.n
+		b.assertTakenLocked()
 		w.ch <- nil
 	}
 }
@@ -191,6 +194,7 @@ func (b *budget) release(n int64) {
 	b.mu.Lock()
 	b.used -= n
 	b.grantLocked()
+	b.assertReturnedLocked()
 	b.mu.Unlock()
 }
 

@@ -80,6 +80,7 @@ func (v *Volume) passed(lsn LSN) {
 	v.snaps.storedLocked(v.home.At()) // after the loop: it ends the wait of lookups for a rollback
 	v.fences = v.fences.since(v.home.At().Position.Epoch)
 	v.mu.Unlock()
+	v.assertClean(lsn)
 	v.budget.release(charge)
 	v.object.advance(lsn, time.Now())                        // last, so that a waiter finds nothing dirty
 	if rep, ok := v.replicator().(interface{ Wake() }); ok { // it tells the other replicas

@@ -42,6 +42,7 @@ func (v *Volume) newOp() *op {
 
 // leave is called once by each holder; the op must not be touched afterwards.
 func (o *op) leave() {
+	o.assertHeld()
 	if o.holders.Add(-1) > 0 {
 		return
 	}
@@ -71,10 +72,14 @@ func (e *Engine) newPayload(bufs [][]byte) *payload {
 }
 
 // hold keeps the memory for one more holder. The caller holds it, or knows that another does.
-func (p *payload) hold() { p.holders.Add(1) }
+func (p *payload) hold() {
+	p.assertHeld()
+	p.holders.Add(1)
+}
 
 // leave gives up one hold; the last one frees the memory.
 func (p *payload) leave() {
+	p.assertHeld()
 	if p.holders.Add(-1) > 0 {
 		return
 	}
@@ -101,6 +106,7 @@ func (p *payload) Leave() { p.leave() }
 
 // copyTo fills into with the bytes from off on.
 func (p *payload) copyTo(into [][]byte, off int64) {
+	p.assertHeld()
 	i := 0
 	for off >= int64(len(p.bufs[i])) {
 		off -= int64(len(p.bufs[i]))

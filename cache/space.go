@@ -219,6 +219,7 @@ func (e *Engine) letGo(ctx context.Context, all []*Volume, gen uint64) (done boo
 		return false, err
 	}
 	for _, v := range all {
+		v.assertReleasable(gen)
 		v.segs.drop(gen)
 	}
 	return true, nil

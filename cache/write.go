@@ -241,6 +241,7 @@ func (o *op) finish(ctx context.Context, due Level, lsn LSN) error {
 	if v.replicated && office != v.offices.Load() { // the record at lsn may be another owner's by now
 		return ErrStandby
 	}
+	v.assertReached(lsn)
 	v.acked.advance(lsn, time.Now())
 	return nil
 }

@@ -217,6 +217,7 @@ func (a *Arena) Free(bufs [][]byte) {
 		a.headers = append(a.headers, bufs[:0])
 	}
 	a.serveLocked()
+	a.assertPagesLocked()
 	if a.closed {
 		a.unmapLocked()
 	}

@@ -154,6 +154,7 @@ func (m *Map) cleanLocked(p *page) {
 		m.dirtyBytes.Add(-p.size)
 		m.cache.dirty.Add(-p.size)
 	}
+	m.assertBudgetLocked()
 }
 
 // addPageLocked puts a clean page into memory.

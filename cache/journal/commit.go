@@ -105,6 +105,7 @@ func (j *Journal) step() (synced bool) {
 		return false
 	}
 	header := j.takeLocked()
+	j.assertSpaceLocked()
 	active := j.live[len(j.live)-1]
 	j.mu.Unlock()
 
@@ -349,6 +350,7 @@ func (j *Journal) beginSegment() error {
 	j.leaving, j.meanBatch = s, int64(old.next)*BlockSize/int64(len(old.batches)+1)
 	pool := j.pool
 	tail := j.live[0].generation
+	s.assertReusableLocked(tail)
 	sealed := old.sealed
 	seal := batchHeader{
 		flags:        flagSeal,

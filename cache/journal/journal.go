@@ -332,6 +332,7 @@ func (j *Journal) recycleLocked(s *segment) {
 }
 
 func (j *Journal) freeLocked(s *segment) {
+	s.assertUnpinnedLocked()
 	at, _ := j.findFreeLocked(s.former + 1)
 	j.free = slices.Insert(j.free, at, s)
 	j.space.free++

@@ -55,6 +55,7 @@ func (k *kept) add(batch []*Entry) {
 		k.list = append(k.list, keptPayload{loc: e.Loc, blocks: e.payloadBlocks(), bytes: n, length: int64(e.PayloadBytes), pieces: e.Payload, memory: e.Memory})
 		k.bytes += n
 	}
+	k.assertBytesLocked()
 }
 
 // dropLocked lets go of the oldest.

@@ -40,6 +40,7 @@ func (j *Journal) report() {
 
 // tell tells everyone concerned that a batch is durable.
 func (j *Journal) tell(batch []*Entry) {
+	j.assertReportable(batch)
 	j.kept.add(batch)
 	j.opts.Sink.Synced(batch)
 	clear(batch)

@@ -41,6 +41,7 @@ func (c *Cache) wakeLocked() {
 
 // freeLocked takes back a frame that is in no index and has no references.
 func (c *Cache) freeLocked(f *frame) {
+	c.assertFreeLocked(f)
 	if c.poison {
 		for i := range f.buf {
 			f.buf[i] = 0xdb

@@ -166,6 +166,7 @@ func (x *index) grow(n uint32) {
 
 // assign gives the free slot s to a line. The caller then sets its blocks.
 func (x *index) assign(s, volume, line uint32, to uint8) {
+	x.assertAssignable(s)
 	at, _ := x.hash(volume, line)
 	e := &x.entries[s]
 	e.volume, e.line, e.read, e.reuse = volume, line, 0, 0

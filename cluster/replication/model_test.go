@@ -166,7 +166,8 @@ func TestTraces(t *testing.T) {
 	for seed := from; seed <= to; seed++ {
 		r := traced(seed, 3, 3)
 		if r.w.wrong != "" {
-			t.Fatalf("seed %d: %s", seed, r.w.wrong)
+			t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { t.Error(r.w.wrong) })
+			continue
 		}
 		steps = append(steps, r.steps...)
 	}

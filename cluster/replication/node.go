@@ -88,6 +88,7 @@ func New(id NodeID, s State, opt Options) *Node {
 
 // Ready returns what there is to do since the last call, and where the node stands. It is valid until the next call.
 func (n *Node) Ready() *Ready {
+	n.assertState()
 	r := &n.out
 	if o := n.owner; o != nil {
 		r.Epoch, r.Serving, r.Fence = o.epoch, o.serving(), o.fence

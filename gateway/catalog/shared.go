@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/isergate/isergate/gateway/internal/invariants"
+	"github.com/isergate/isergate/internal/invariants"
 )
 
 // Shared returns a Store whose State and Update return the store's own indexed state instead of a

@@ -244,6 +244,7 @@ func (p *Pool) queueLocked(s *Session, small bool) *queue {
 
 // retireLocked forgets a queue that is idle, and its host if that was the last queue.
 func (p *Pool) retireLocked(q *queue) {
+	p.assertHostLocked(q.host)
 	if q.held > 0 || len(q.waiters) > 0 {
 		return
 	}

@@ -419,6 +419,7 @@ func (s *Server) windowLocked(ses *session, least int) bool {
 	ses.depth = int(min(int64(ses.depth), room))
 	ses.staging = (int64(ses.depth) + extra) * first
 	s.staged += ses.staging
+	s.assertStagingLocked()
 	return true
 }
 
@@ -467,6 +468,7 @@ func (s *Server) remove(ses *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.staged -= ses.staging
+	s.assertStagingLocked()
 	if ses.key.discovery {
 		s.discovery--
 	}

@@ -43,6 +43,7 @@ func (c *Builders) Take(ctx context.Context) (*Builder, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.assertMemoryLocked()
 	last := len(c.idle) - 1
 	if last < 0 {
 		return &Builder{flow: flow}, nil

@@ -32,6 +32,7 @@ func (d *Destager) Add(recs []Record) {
 }
 
 func (d *Destager) pushLocked(r *Record) {
+	d.assertNextLocked(r)
 	d.vacancies.push(r)
 	if d.queue.push(*r); r.frees() {
 		d.freeing = r.LSN
@@ -142,6 +143,7 @@ func (d *Destager) takeLocked(n int) []Record {
 	for _, p := range recs {
 		d.unsent -= int64(p.PayloadBytes)
 	}
+	d.assertSentLocked(recs)
 	return recs
 }
 
@@ -166,6 +168,7 @@ func (d *Destager) Drop(lsn uint64) (recs []Record, charge int64) {
 	}
 	d.drained.Add(charge)
 	d.node.setBacklog(d, d.queue.len() > 0)
+	d.assertQueueLocked()
 	return recs, charge
 }
 
@@ -194,6 +197,7 @@ func (d *Destager) Truncate(lsn uint64) (kept []Record, charge int64, changed bo
 		d.pushLocked(&kept[i])
 	}
 	d.node.setBacklog(d, n > 0)
+	d.assertQueueLocked()
 	return kept, charge, true
 }
 

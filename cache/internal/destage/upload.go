@@ -208,6 +208,7 @@ func (d *Destager) moveHome() error {
 	d.landing.Lock()
 	defer d.landing.Unlock()
 	for len(d.flights) > 0 && d.flights[0].done {
+		d.assertFirstFlight()
 		if err := d.home.Append(d.flights[0].object); err != nil {
 			return err
 		}

@@ -184,6 +184,7 @@ func (ix *Index) removeLocked(id uuid.UUID, start, sectors, lsn uint64) bool {
 		s := ix.segments[x.Loc.Ref]
 		ix.memory -= s.memory()
 		s.cut(x, lo, hi)
+		s.assertCounts()
 		ix.memory += s.memory()
 		v.sectors -= hi - lo
 	}

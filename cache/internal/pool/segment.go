@@ -78,6 +78,7 @@ type Segment struct {
 // Segments lists all segments, oldest first.
 func (ix *Index) Segments() []Segment {
 	ix.mu.RLock()
+	ix.assertTotalsLocked()
 	list := make([]Segment, 0, len(ix.segments))
 	for id, s := range ix.segments {
 		x := Segment{ID: id, Lost: !ix.holdsLocked(id), Bytes: int64(s.sectors) * extent.SectorSize, Memory: s.memory()}
@@ -185,6 +186,7 @@ func (ix *Index) retire(segment uint64) bool {
 	}
 	delete(ix.segments, segment)
 	ix.memory -= s.memory()
+	ix.assertTotalsLocked()
 	ix.mu.Unlock()
 	for id, runs := range s.lines {
 		ix.expireHits(id, runs)

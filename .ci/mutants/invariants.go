@@ -1,0 +1,35 @@
+package main
+
+// These changes break a budget or a reference count, and an assertion in the code notices.
+func init() {
+	mutants = append(mutants, []mutant{
+		{
+			name: "invariants: uploaded bytes return to the budget twice",
+			file: "cache/home.go",
+			from: "v.budget.release(charge)",
+			to:   "v.budget.release(2 * charge)",
+			test: engine("TestCrash$"),
+		},
+		{
+			name: "invariants: a pinned segment becomes free",
+			file: "cache/journal/journal.go",
+			from: "if !s.released || s.pins > 0 {",
+			to:   "if !s.released {",
+			test: powerCut,
+		},
+		{
+			name: "invariants: the journal's ledger keeps written entries",
+			file: "cache/journal/commit.go",
+			from: "j.space.queued -= cost",
+			to:   "j.space.queued -= cost - 1",
+			test: journal("TestRelease"),
+		},
+		{
+			name: "invariants: the pool counts the memory of retired segments",
+			file: "cache/internal/pool/segment.go",
+			from: "ix.memory -= s.memory()",
+			to:   "",
+			test: test{pkg: "./cache/internal/pool", run: "TestFilesAgainstAModel"},
+		},
+	}...)
+}

@@ -1,5 +1,0 @@
-package catalog
-
-import "github.com/isergate/isergate/gateway/internal/invariants"
-
-func init() { invariants.Enabled = true }

@@ -1,5 +1,0 @@
-package campaign
-
-import "github.com/isergate/isergate/gateway/internal/invariants"
-
-func init() { invariants.Enabled = true }

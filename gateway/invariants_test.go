@@ -1,5 +1,0 @@
-package gateway
-
-import "github.com/isergate/isergate/gateway/internal/invariants"
-
-func init() { invariants.Enabled = true }
