@@ -146,6 +146,10 @@ func (ix *Index) addLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
 	v.extents.Insert(x)
 	v.sectors += x.Sectors
 	s.add(id, &x)
+	for _, y := range ix.aroundLocked(v, x.Start, x.End()) {
+		s.join(y, x.Start)
+		s.join(y, x.End())
+	}
 	if !ix.files[x.Loc.Ref].paged {
 		s.setSeals(&x, seals, int(ix.opt.SegmentBytes/blockBytes))
 	}
@@ -174,9 +178,8 @@ func (ix *Index) removeLocked(id uuid.UUID, start, sectors, lsn uint64) bool {
 	if v == nil {
 		return false
 	}
-	// A sector on each side shows whether an extent is removed, shortened or split.
-	before, end, from := v.sectors, start+sectors, max(start, 1)-1
-	for _, x := range v.extents.Lookup(from, min(end+1, extent.MaxSectors)-from, ix.found[:0]) {
+	before, end := v.sectors, start+sectors
+	for _, x := range ix.aroundLocked(v, start, end) {
 		lo, hi := max(x.Start, start), min(x.End(), end)
 		if x.LSN > lsn || lo >= hi {
 			continue
@@ -200,6 +203,13 @@ func (ix *Index) removeLocked(id uuid.UUID, start, sectors, lsn uint64) bool {
 	v.extents.RemoveUpTo(start, sectors, lsn)
 	ix.memory += v.memory()
 	return true
+}
+
+// aroundLocked looks a range up with one more sector on each side, which shows whether an extent
+// continues beyond it.
+func (ix *Index) aroundLocked(v *volume, start, end uint64) []extent.Extent {
+	from := max(start, 1) - 1
+	return v.extents.Lookup(from, min(end+1, extent.MaxSectors)-from, ix.found[:0])
 }
 
 // survivorsLocked returns the parts of x that the index still has at x's location.

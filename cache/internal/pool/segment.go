@@ -40,6 +40,14 @@ func (s *segment) add(id uuid.UUID, x *extent.Extent) {
 	s.lines[id], s.runs = after, s.runs+int64(len(after)-len(before))
 }
 
+// join corrects the counts if the map has made x of two extents that met at a sector.
+func (s *segment) join(x extent.Extent, at uint64) {
+	if x.Start < at && at < x.End() {
+		s.extents--
+		s.blocks += blockCount(x) - blockCount(x.Part(x.Start, at-x.Start)) - blockCount(x.Part(at, x.End()-at))
+	}
+}
+
 // cut counts the removal of the sectors [from, to) of x.
 func (s *segment) cut(x extent.Extent, from, to uint64) {
 	s.extents, s.sectors, s.blocks = s.extents-1, s.sectors-(to-from), s.blocks-blockCount(x)
