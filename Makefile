@@ -9,7 +9,7 @@
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
-# make qualify  every tier on one commit, resumable, with one table; PARTS="test fuzz" repeats parts
+# make qualify  every tier whose inputs have changed, with one table; PARTS="test fuzz" repeats parts
 # make test-race  all fast tests under the race detector
 # make test-race-sites  only the gateway package, with its simulated sites, under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
