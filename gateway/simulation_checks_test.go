@@ -209,7 +209,7 @@ func (s *simulation) finishSite(t simTurn) {
 	if t.c = nil; t.hasMirror() {
 		t.perform("waitMirror", func(t simTurn) { t.waitMirror(true) })
 	}
-	t.perform("record", simTurn.checkRecord)
+	t.await("the site's record is current", simTurn.checkRecord)
 	t.demandProgress()
 	t.perform("health", func(t simTurn) { t.checkHealth(true) })
 	for _, t.c = range t.site.copies {

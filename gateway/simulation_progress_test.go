@@ -104,6 +104,7 @@ func (t simTurn) finishDeletions() {
 		switch trash := t.c.listed.Trash; {
 		case trash == nil && t.c.listed.State != "deleting": // any deletion has failed before it began
 			t.c.leaving, t.c.purging, t.c.purgeAt = false, false, time.Time{}
+		case trash != nil && time.Until(trash.PurgeAt) > theftDelay/2: // the end of a hold has begun the deletion delay
 		case trash == nil || trash.HeldBy == "":
 			t.demand("a deletion ends", "", func(t simTurn) error {
 				if t.c.gone {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -87,10 +88,10 @@ func (t simTurn) rebuildSite() {
 }
 
 // checkRecord checks that a calm site's record lists what the site has in its bucket.
-func (t simTurn) checkRecord() {
+func (t simTurn) checkRecord() error {
 	state := t.site.state
 	if role := state.Standby.Role; state.Level < 6 || role != "" && role != catalog.Publishing {
-		return
+		return nil
 	}
 	for _, c := range t.site.copies {
 		if c.bucket.rolledBack || c.bucket.rebuilt || c.leaving || c.mayPurge() || c.listed.State != "available" {
@@ -100,8 +101,9 @@ func (t simTurn) checkRecord() {
 		if !slices.ContainsFunc(records, func(r *standby.Record) bool {
 			return len(r.Export.Targets) == len(state.Targets) && slices.ContainsFunc(r.Volumes, func(v standby.Volume) bool { return v.ID.String() == c.id && v.Name == c.listed.Name })
 		}) {
-			t.failf("no record in bucket %s has %s and its site's %d targets: %v, %v", c.bucket.name, c, len(state.Targets), records, err)
+			return fmt.Errorf("no record in bucket %s has %s and its site's %d targets: %v, %v", c.bucket.name, c, len(state.Targets), records, err)
 		}
 		t.counts["check: the site's record is current"]++
 	}
+	return nil
 }
