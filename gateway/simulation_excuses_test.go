@@ -31,6 +31,8 @@ func (t simTurn) mirrorExcuse() string {
 		return t.volumeExcuse()
 	case t.c.takenOverIn(b):
 		return "taken over in the mirror"
+	case t.site.state.Level < 5 && slices.ContainsFunc(t.volumes, func(v *modelVolume) bool { return v.parent != nil && v.takenOverIn(b) }):
+		return "a clone was restored in the mirror at format level 4"
 	case t.c.restsOnDamage(b):
 		return "damaged in the mirror"
 	case t.follows():
@@ -53,6 +55,8 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return slices.ContainsFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return !m.Switched && m.URL == c.bucket.url })
 	}
 	switch {
+	case p.Code == api.ProblemTooFewCopies && !t.isCluster():
+		return "a founder without peers"
 	case p.ID == "volume_not_served:handover" && t.follows():
 		return "an unfinished switch-over"
 	case p.ID == "mirror_behind:site:promoted" && role.URL != "":

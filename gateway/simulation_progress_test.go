@@ -101,8 +101,10 @@ func (t simTurn) restoresFrom(b *modelBucket) error {
 // finishDeletions repeats the deletions whose outcome is unknown, and waits for the purges that are due.
 func (t simTurn) finishDeletions() {
 	for _, t.c = range t.site.copies {
-		switch trash := t.c.listed.Trash; {
-		case trash == nil && t.c.listed.State != "deleting": // any deletion has failed before it began
+		v := t.c.listed
+		failedImport := v.State == "importing" && (v.Import == nil || v.Import.Snapshot == "")
+		switch trash := v.Trash; {
+		case trash == nil && v.State != "deleting" && !failedImport: // any deletion has failed before it began
 			t.c.leaving, t.c.purging, t.c.purgeAt = false, false, time.Time{}
 		case trash != nil && time.Until(trash.PurgeAt) > theftDelay/2: // the end of a hold has begun the deletion delay
 		case trash == nil || trash.HeldBy == "":
