@@ -62,6 +62,7 @@ When a node has a new name or address, repeat the command and replace the import
 
 // nodeCertificate returns the certificate of a dashboard, which the authority must have signed.
 func nodeCertificate(ctx context.Context, authority *sitesetup.Authority, address string) (*x509.Certificate, error) {
+	address = strings.TrimSuffix(strings.TrimPrefix(address, "https://"), "/")
 	if _, _, err := net.SplitHostPort(address); err != nil {
 		address = net.JoinHostPort(strings.Trim(address, "[]"), "8444")
 	}

@@ -132,7 +132,8 @@ func (in *input) inspect(format string) (exportInfo, error) {
 		asWritten := s.Backing == backing.name
 		e.setStamp(s, info)
 		if e.modified = asWritten && in.size > s.FileBytes; asWritten && in.size < s.FileBytes {
-			err = in.truncated()
+			err = invalidf(`it is truncated, or "qemu-img commit" has emptied it: it has %d of its %d bytes: copy it again, `+
+				`or after a commit, merge the chain with "qemu-img convert"`, in.size, s.FileBytes)
 		}
 	}
 	return e, err
