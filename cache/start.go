@@ -28,16 +28,29 @@ func setBackf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w: %w", ErrDamaged, ErrSetBack, fmt.Errorf(format, args...))
 }
 
-// bucketWait limits how long a start waits for a bucket that neither answers nor fails.
-const bucketWait = 3 * time.Second
+// These limit how long a start waits for a bucket that neither answers nor fails, and for one that
+// keeps answering, as when thousands of volumes start together.
+const (
+	silentBucketWait = 3 * time.Second
+	slowBucketWait   = 2 * time.Minute
+)
 
 // AwaitBucket waits until a volume from Engine.Volume has been compared with its bucket, and stopped
 // if they conflict. Call it before hosts get the volume. It returns earlier if a request fails or the
-// bucket is slow; the comparison then follows when the bucket answers.
+// bucket is silent; the comparison then follows when the bucket answers.
 func (v *Volume) AwaitBucket(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, bucketWait)
-	defer cancel()
-	v.destage.AwaitFirstAttempt(ctx)
+	for end := time.Now().Add(slowBucketWait); ; {
+		before := v.home.Requests.Load()
+		round, cancel := context.WithTimeout(ctx, silentBucketWait)
+		v.destage.AwaitFirstAttempt(round)
+		undecided := round.Err() != nil && ctx.Err() == nil
+		if cancel(); !undecided {
+			return
+		} else if v.home.Requests.Load() == before || time.Now().After(end) {
+			v.log.Warn("the bucket has not answered in time: serving the volume before comparing it with the bucket")
+			return
+		}
+	}
 }
 
 // askBucket is AwaitBucket for a replica that is about to serve, unless the bucket has accepted its
@@ -158,7 +171,7 @@ func (v *Volume) explainRefusal(ctx context.Context, want volumelog.Want, refusa
 	if newest.Writer == want.Writer || !v.lacksSuccessor(ctx, newest.Writer) {
 		return refusal
 	}
-	return setBackf("this node has begun epoch %d, and the bucket already has epoch %d", want.Epoch, newest.Epoch)
+	return setBackf("this start has begun epoch %d, but another start has already written epoch %d to the bucket", want.Epoch, newest.Epoch)
 }
 
 // lacksSuccessor reports whether a writer that was found in the bucket cannot be this owner's

@@ -193,3 +193,60 @@ func TestTwoNodesStartFromEarlierDisks(t *testing.T) {
 		})
 	}
 }
+
+// With many volumes or a slow store, the comparisons take longer than the wait for a silent bucket.
+func TestSlowBucketIsAskedBeforeServing(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		runWorld(t, 1, func(w *simWorld) {
+			t, bucket := w.t, w.newBucket("first")
+			site := w.newSite("a", siteOptions{bucket: bucket, nodes: nodes})
+			n := site.nodes[0]
+			d := worldDisk(n, api.CreateVolume{Flush: "object"})
+			d.mustFill('a')
+			restore := site.backUp(wholeMachine, site.nodes...)
+			d.mustFill('b')
+			restore()
+			site.link(bucket).intercept(func(_ objectstore.Op, key string) error {
+				time.Sleep(either(strings.HasPrefix(key, "volumes/"), 2*time.Second, 0))
+				return nil
+			})
+			noError(t, site.start())
+			noError(t, d.session.reconnect(n))
+			if got, err := d.read(0, 8192); err == nil {
+				t.Errorf("%d nodes serve %.4q, although their bucket answers and has newer data", nodes, got)
+			}
+			noError(t, retrySimulated(func() error { return site.reportsSetBack("v") }))
+		})
+	}
+}
+
+func TestSetBackVolumesStopTogetherAfterAnOutage(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		runWorld(t, 1, func(w *simWorld) {
+			t, ctx, bucket := w.t, w.t.Context(), w.newBucket("first")
+			site := w.newSite("a", siteOptions{bucket: bucket, nodes: nodes})
+			const count = 12
+			for i := range count {
+				noError(t, errorOf(site.client().CreateVolume(ctx, api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: 1 << 20})))
+			}
+			time.Sleep(2 * time.Second)
+			restore := site.backUp(wholeMachine, site.nodes...)
+			site.cutPower()
+			time.Sleep(10 * time.Second) // each volume opens its next epoch
+			restore()
+			site.link(bucket).cut("")
+			noError(t, site.start())
+			time.Sleep(20 * time.Second)
+			site.link(bucket).heal()
+			time.Sleep(10 * time.Second) // two retries
+			volumes, err := site.client().ListVolumes(ctx, api.VolumeFilter{})
+			stopped := those(volumes, func(v api.Volume) bool { return v.State == "failed" })
+			if err != nil || len(stopped) != count {
+				t.Errorf("%d nodes have stopped %d of %d volumes: %v", nodes, len(stopped), count, err)
+			}
+			if i := slices.IndexFunc(stopped, func(v api.Volume) bool { return v.Survives.Text != "none" }); i >= 0 {
+				t.Errorf("a failed volume survives %q", stopped[i].Survives.Text)
+			}
+		})
+	}
+}

@@ -50,6 +50,7 @@ func (d *Destager) retryFlight(ctx context.Context, f *flight, try func(ctx cont
 			return nil
 		}
 		if err := d.host.Fatal(ctx, err); err != nil {
+			d.home.Gate.Note(nil, turn, since) // the bucket has answered, so other volumes need no turn
 			return err
 		}
 		d.failed(err)

@@ -38,12 +38,15 @@ type Options struct {
 // Link is what the volumes of one bucket share.
 type Link struct {
 	Gate        *work.Gate
+	Requests    atomic.Int64 // that have ended, of all volumes
 	checkpoints work.Turnstile
 	fills       work.Turnstile
 }
 
 // NewLink returns the link for one bucket.
-func NewLink() *Link { return &Link{work.NewGate(), make(work.Turnstile, 1), make(work.Turnstile, 2)} }
+func NewLink() *Link {
+	return &Link{Gate: work.NewGate(), checkpoints: make(work.Turnstile, 1), fills: make(work.Turnstile, 2)}
+}
 
 // Host is the journal side of a volume. Its methods are called with the lock held that orders
 // changes of the map. They may call At, but nothing that changes or saves the map.
@@ -112,7 +115,10 @@ type Home struct {
 // New returns a home without a map. The caller calls Describe and Open next.
 func New(env *work.Env, host Host, opt *Options, link *Link, bucket objectstore.Bucket, keys *volumelog.Keys) *Home {
 	h := &Home{Link: link, Keys: keys, env: env, host: host, opt: opt, merging: make(work.Turnstile, 1), checkpointing: make(work.Turnstile, 1)}
-	h.Bucket = meter.ForVolume(bucket, env.ID, h.Counters.countRequests)
+	h.Bucket = meter.ForVolume(bucket, env.ID, func(n meter.Counts) {
+		h.Counters.countRequests(n)
+		link.Requests.Add(1)
+	})
 	h.usage.Store(new(volumelog.UsageCache))
 	return h
 }

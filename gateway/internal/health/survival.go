@@ -40,6 +40,9 @@ func Survival(v *api.Volume, spare int, localBucket bool) api.Survival {
 	if localBucket || flush < cache.Quorum || !v.ContractMet && v.Policy.OnUnmet == cache.Degrade.String() {
 		return noSurvival
 	}
+	if v.State == string(cache.StateFailed) || v.State == string(cache.StateFenced) {
+		return noSurvival
+	}
 	inSync := 0
 	for _, r := range v.Replicas {
 		if r.InSync {
@@ -86,7 +89,7 @@ func reassess(in Input) {
 				s.ReplicasInSync++
 			}
 		}
-		v.ContractMet, v.BucketDamage = s.ContractMet, s.BucketDamage
+		v.State, v.ContractMet, v.BucketDamage = s.State, s.ContractMet, s.BucketDamage
 		s.Survives = Survival(&v, serving-voters/2-1, isLocal(o, v.Bucket))
 	}
 }
