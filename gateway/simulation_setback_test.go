@@ -100,6 +100,7 @@ func (s *simulation) setBackNodes() {
 		time.Sleep(5 * time.Second) // writes acknowledged below quorum reach it, and leases are renewed
 		s.tracef("%s: the nodes %03b are set back: %s, outage: %t", t.site.name, subset, parts, outage)
 		restore()
+		noError(s.t, t.site.stop()) // waits for the crashed processes, so that all nodes start together
 		s.start(t.site)
 		time.Sleep(3 * time.Second)
 		t.site.endOutages()
