@@ -81,7 +81,7 @@ const siteMutants = "'^(sites|theft):'"
 
 // firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
-const firstSiteSeed = 3_900_001
+const firstSiteSeed = 4_000_001
 
 // siteCampaign returns the part that runs the nth 500 of those seeds.
 func siteCampaign(n int) part {

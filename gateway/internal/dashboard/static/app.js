@@ -69,7 +69,7 @@ a test, keep this site active, and remove the mirror with \`isergate mirror remo
 \`isergate volume show NAME\` gives its [state](operate/monitoring.md#volume-states):
 
 - \`standby\`: no node has taken the volume. Start the nodes that have its replicas.
-- \`failed\`: see [Disk and host faults](#disk-and-host-faults).
+- \`failed\`: see [Disk and host faults](#disk-and-host-faults), or [A site that starts from a backup](reference/recovery.md#a-site-that-starts-from-a-backup).
 - \`fenced\`: another site has restored the volume. Find that site before you change anything. You can then [take the volume back](reference/recovery.md#taking-a-volume-back).
 
 If a [promotion, handover](recover/standby.md) or [rebuild](recover/disaster-recovery.md#rebuild-a-lost-site) was interrupted, repeat its command.
