@@ -105,7 +105,9 @@ func New(o Options) (*Service, *Parts) {
 		recoveryVerbs: &p.Recovery,
 	}
 	o.Fleet.Local, o.Fleet.Nodes = a, a.nodes
-	p.Volumes.Init(volumes.Options{Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores})
+	p.Volumes.Init(volumes.Options{
+		Node: o.Node, Engine: o.Engine, Ownership: o.Ownership, Destage: o.Destage, Stores: &p.Stores, UpdateRecord: p.Switchover.UpdateRecord,
+	})
 	p.Snapshots.Init(snapshots.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Prices: o.Prices, BuildOverview: p.Report.BuildOverview})
 	p.Images.Init(images.Options{Node: o.Node, VolumeVerbs: &p.Volumes, Snapshots: &p.Snapshots})
 	p.Recovery.Init(recovery.Options{Node: o.Node, Mirrors: o.Mirrors, Ledger: o.Ledger, VerifyRecord: p.Switchover.VerifyRecord})

@@ -46,8 +46,8 @@ var impairments = map[string]advice{
 		"cluster join --help",
 	},
 	"site_record_failing": {
-		"The site's record cannot be stored by %s, so a rebuild would bring back an old configuration.",
-		"Let the gateway write and delete below site/ in the bucket and its mirrors. It retries.", "problem list --details",
+		"The site's record cannot be stored by %s, so a rebuild would not bring back its present configuration.",
+		"If the site has started from a backup, rebuild it or recover its volumes. Otherwise let the gateway write and delete below site/ in the bucket and its mirrors. It retries.", "problem list --details",
 	},
 	"portal_address_missing": {
 		"A portal's address is missing on %s, so hosts cannot use that path.", "Bring up the interface, or correct the portal and restart.", "problem list --details",

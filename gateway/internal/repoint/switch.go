@@ -141,7 +141,9 @@ func (c *coordinator) reportDiverged() error {
 		outcome = errors.New("nothing was switched")
 	}
 	return api.Errorf(api.CodeConflict, "%w; the mirror has another history of %s, left in the old bucket:%s\n"+
-		`to keep this site's data, copy it to a new volume with "isergate volume export" and "isergate volume import"; `+
+		"unless another site has restored from the mirror, this site's disks are probably older than the mirror, as after a start from a backup: "+
+		"start from the current disks, or rebuild the site from the mirror\n"+
+		`otherwise, to keep this site's data, copy it to a new volume with "isergate volume export" and "isergate volume import"; `+
 		"only if the mirror's history is the right one, delete the volume with --lost and restore it from the mirror",
 		outcome, units.Count(len(c.diverged), "volume"), units.Lines(slices.Sorted(maps.Values(c.diverged))))
 }

@@ -51,6 +51,8 @@ type Source interface {
 	Open(context.Context, Destination) (objectstore.Bucket, error)
 	// Mirrored returns the LSN that a mirror holds of a served volume, and the age of what it lacks.
 	Mirrored(Destination, uuid.UUID) (lsn uint64, lag time.Duration, diverged bool)
+	// Age compares a volume with its own bucket or, until that has accepted it, with the destination.
+	Age(context.Context, Destination, uuid.UUID) Age
 	// TakenOver is called after each round that finds another site promoted.
 	TakenOver(context.Context, Destination)
 }
@@ -62,6 +64,7 @@ type Publisher struct {
 	source Source
 	keys   *volumelog.KeyRing
 	hot    hotScanner
+	age    ageGuard
 
 	mu      sync.Mutex // guards outlets, and the health of each
 	outlets map[Destination]*outlet
@@ -288,6 +291,9 @@ func (p *Publisher) write(ctx context.Context, o *outlet, state *catalog.State, 
 // writeConfig reads the catalogue after the listing. A node with an outdated catalogue therefore
 // cannot put a revision above a newer one, however late its request arrives.
 func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l listing, o *outlet) (err error) {
+	if err := p.age.admit(ctx, p.source, o.Destination); err != nil {
+		return err
+	}
 	if err := p.source.Refresh(); err != nil {
 		return err
 	}

@@ -7,12 +7,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -72,6 +74,38 @@ func (r *Recorder) Verify(ctx context.Context, url string, maxAge time.Duration)
 	return err
 }
 
+// Update stores the record in the volumes' own buckets if it is found outdated or damaged there. A
+// node without a quorum or the record's master key cannot tell, and leaves it alone.
+func (r *Recorder) Update(ctx context.Context) error {
+	if r.p.source.Ready() != nil || r.p.source.Refresh() != nil {
+		return nil
+	}
+	for _, d := range r.p.source.Destinations() {
+		c := r.copyAt(d.URL)
+		if c == nil || !slices.ContainsFunc(r.p.source.State().Volumes, func(v catalog.Volume) bool { return v.Bucket == d.URL }) {
+			continue
+		}
+		if r.hasStored(ctx, c) {
+			continue
+		}
+		if err := r.verify(ctx, c); err != nil && !errors.Is(err, volumelog.ErrKeyMissing) {
+			return err
+		}
+	}
+	return nil
+}
+
+// hasStored reports, without a request, whether this node has stored the present record.
+func (r *Recorder) hasStored(ctx context.Context, c *recordCopy) bool {
+	release, err := take(ctx, c.turn)
+	if err != nil {
+		return false
+	}
+	defer release()
+	record, _ := r.build(new(r.p.source.State()), c.Destination) // an incomplete one is stored too
+	return c.failures == 0 && reflect.DeepEqual(record, c.stored)
+}
+
 // verification is the last result of Verify in one bucket.
 type verification struct {
 	turn chan struct{} // a lock; guards the other fields
@@ -88,6 +122,9 @@ func (r *Recorder) verify(ctx context.Context, c *recordCopy) error {
 		if found = r.compare(ctx, c.Destination); errors.Is(found, errRecordOutdated) {
 			found = nil // the catalogue has changed again
 		}
+	}
+	if errors.Is(found, volumelog.ErrKeyMissing) {
+		return fmt.Errorf("cannot read the site's record: %w", found)
 	}
 	if found != nil && !errors.Is(found, ErrRecordDamaged) {
 		return fmt.Errorf("cannot read the site's record: %s", explain(c.URL, found))

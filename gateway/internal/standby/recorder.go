@@ -129,7 +129,10 @@ func (r *Recorder) current(responsible bool) (current, left []*recordCopy) {
 }
 
 func (r *Recorder) reportLocked(current []*recordCopy) {
-	i := slices.IndexFunc(current, func(c *recordCopy) bool { return !c.refused.IsZero() && time.Since(c.refused) >= refusedAfter })
+	i := slices.IndexFunc(current, func(c *recordCopy) bool {
+		lasting := !c.refused.IsZero() && time.Since(c.refused) >= refusedAfter
+		return lasting || errors.Is(c.err, errOlder)
+	})
 	if i >= 0 && !r.reported {
 		r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(current[i].URL), explain(current[i].URL, current[i].err)))
 	} else if i < 0 && r.reported {
@@ -140,7 +143,7 @@ func (r *Recorder) reportLocked(current []*recordCopy) {
 
 // explain leaves out the store's own words, which may quote a mirror's access key.
 func explain(url string, err error) string {
-	if errors.Is(err, errSetup) || errors.Is(err, volumelog.ErrKeyMissing) {
+	if errors.Is(err, errSetup) || errors.Is(err, errOlder) || errors.Is(err, errUncompared) || errors.Is(err, volumelog.ErrKeyMissing) {
 		return err.Error()
 	}
 	location, _ := objectstore.ParseURL(url) // it has been opened
@@ -295,6 +298,9 @@ func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.Sta
 		case !errors.Is(err, objectstore.ErrNotFound):
 			r.reportDamage(c.Destination)
 		}
+	}
+	if err := r.p.age.admit(ctx, r.p.source, c.Destination); err != nil {
+		return true, err
 	}
 	if err := r.p.source.Refresh(); err != nil {
 		return false, err

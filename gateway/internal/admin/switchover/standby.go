@@ -66,6 +66,7 @@ type Service struct {
 	follower  *standby.Follower
 	changing  sync.Mutex  // one change of role at a time
 	running   atomic.Bool // changing is held
+	logEnds   sync.Map    // see logEnd
 }
 
 // Init must precede all other calls.
@@ -100,6 +101,9 @@ func (a *Service) VerifyRecord(ctx context.Context, url string, maxAge time.Dura
 
 // StoreRecords is standby.Recorder.StoreAll.
 func (a *Service) StoreRecords(ctx context.Context) error { return a.recorder.StoreAll(ctx) }
+
+// UpdateRecord is standby.Recorder.Update.
+func (a *Service) UpdateRecord(ctx context.Context) error { return a.recorder.Update(ctx) }
 
 // Undecided returns the IDs of the problems that Health cannot rule out yet.
 func (a *Service) Undecided() []string {

@@ -28,6 +28,7 @@ const (
 	stepUpload   = "upload"   // bring its writes to the bucket
 	stepHandOver = "handover" // stop it, upload again and release it
 	stepCompare  = "compare"  // with its history in the bucket
+	stepAge      = "age"      // tell whether its disks are older than the bucket
 	stepAccess   = "access"   // of a node, not a volume: check its keys and permissions
 	stepYield    = "yield"    // release it to the site that has taken it over
 )
@@ -79,6 +80,9 @@ func (a *Service) stepVolumes(ctx context.Context, volumes []standby.Volume, ste
 // StandbyStep implements api.StandbyService. A step that changes the catalogue needs the role that
 // its command has committed.
 func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.StandbyStepResult, err error) {
+	if r.Step == stepAge {
+		return a.compareAge(ctx, r)
+	}
 	if err := a.opt.Volumes.Refresh(); err != nil {
 		return out, err
 	}

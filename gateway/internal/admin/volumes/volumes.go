@@ -36,6 +36,8 @@ type Options struct {
 		RequireKey(ctx context.Context, id string) error
 		AdmitRestore(ctx context.Context, b objectstore.Bucket, url string, id uuid.UUID, force bool) error
 	}
+	// UpdateRecord is standby.Recorder.Update.
+	UpdateRecord func(context.Context) error
 }
 
 // Service holds the verbs.

@@ -105,6 +105,9 @@ func (a *Service) Drain(ctx context.Context) error {
 	if err := a.CheckOwners(ctx, a.opt.Volumes.All()...); err != nil {
 		return api.Errorf(api.CodeUnavailable, "%w%s", err, a.fencedHints())
 	}
+	if err := a.opt.UpdateRecord(ctx); err != nil {
+		return api.Errorf(api.CodeUnavailable, "all acknowledged writes are in the buckets, but a rebuild may lack recent changes: %w", err)
+	}
 	a.opt.Events.Emit("info", "drained", uuid.Nil, "all acknowledged writes are in the buckets")
 	return nil
 }
