@@ -40,7 +40,7 @@ func Survival(v *api.Volume, spare int, localBucket bool) api.Survival {
 	if localBucket || flush < cache.Quorum || !v.ContractMet && v.Policy.OnUnmet == cache.Degrade.String() {
 		return noSurvival
 	}
-	if v.State == string(cache.StateFailed) || v.State == string(cache.StateFenced) {
+	if v.State == string(cache.StateFailed) {
 		return noSurvival
 	}
 	inSync := 0
