@@ -14,8 +14,8 @@ func init() {
 		{
 			name: "sites: a start serves before it has asked the bucket",
 			file: start,
-			from: "bucketWait = 3 * time.Second",
-			to:   "bucketWait = 0 * time.Second",
+			from: "silentBucketWait = 3 * time.Second",
+			to:   "silentBucketWait = 0 * time.Second",
 			test: simulatedByDefault,
 		},
 		{
@@ -31,6 +31,20 @@ func init() {
 			from: "if start.Lacks(cut.Tail) {",
 			to:   "if start.Lacks(cut.Tail) && false {",
 			test: test{pkg: "./gateway", run: "TestUnverifiedStartReportsALoss"},
+		},
+		{
+			name: "start: a slow bucket counts as silent",
+			file: start,
+			from: "v.home.Requests.Load() == before",
+			to:   "before >= 0",
+			test: test{pkg: "./gateway", run: "TestSlowBucketIsAskedBeforeServing"},
+		},
+		{
+			name: "start: volumes that were set back stop one at a time",
+			file: "cache/internal/destage/retry.go",
+			from: "d.home.Gate.Note(nil, turn, since) // the bucket has answered",
+			to:   "//",
+			test: test{pkg: "./gateway", run: "TestSetBackVolumesStopTogether"},
 		},
 	}...)
 }
