@@ -252,6 +252,10 @@ func (t simTurn) demandHealth() {
 			} else if cause := t.problemExcuse(p); cause != "" && !t.recommended {
 				excuse = cmp.Or(excuse, cause)
 				continue
+			} else if p.Code == api.ProblemRecoveryFailed && !t.recommended { // after a repair, the next check is an hour away
+				for _, t.c = range t.liveCopies() {
+					t.as("checkRecovery").checkRecovery()
+				}
 			}
 			open = append(open, p.ID+": "+p.Summary+" "+p.Detail)
 		}
