@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	iscsiclient "github.com/isergate/isergate/iser/initiator"
 )
 
 const (
@@ -197,7 +198,10 @@ func (t simTurn) writeAndRead() error {
 	}
 	defer x.session.close()
 	w := t.planWrite(0, 1)
-	if err := t.writeChecked(x, w); err != nil {
+	if err = t.writeChecked(x, w); t.reportsPossibleLoss(err) {
+		err = t.writeChecked(x, w)
+	}
+	if err != nil {
 		t.failf("no progress: a write to %s fails: %v", t.c, err)
 	}
 	t.c.change(true, w.effect)
@@ -213,6 +217,13 @@ func (t simTurn) writeAndRead() error {
 		t.failf("a host reads %s as %v (%v), want %v", t.c, got, err, t.c.content)
 	}
 	return nil
+}
+
+// reportsPossibleLoss recognizes the one write that must fail after a failover below level quorum.
+func (t simTurn) reportsPossibleLoss(err error) bool {
+	status, ok := errors.AsType[*iscsiclient.StatusError](err)
+	belowQuorum := !t.recommended && t.isCluster() && t.c.listed.Policy.Ack == "local"
+	return ok && belowQuorum && status.Sense.Is(iscsiclient.KeyHardwareError, 0x0c, 2)
 }
 
 // collects runs a cycle of collection, after which the bucket must lack an object.
