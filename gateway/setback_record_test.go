@@ -134,7 +134,10 @@ func TestDrainStoresTheRecord(t *testing.T) {
 				return either(op == objectstore.OpPut && strings.HasPrefix(key, "site/"), objectstore.ErrFull, nil)
 			})
 			p.token(p.a, "unrecorded")
-			wantCode(t, p.a.client().Drain(t.Context()), api.CodeUnavailable, "record is missing or outdated")
+			noError(t, p.a.client().Drain(t.Context()))
+			if !strings.Contains(p.a.w.logs(), "cannot store the site's record after a drain") {
+				t.Error("the drain has not warned of the outdated record")
+			}
 		})
 	}
 }

@@ -89,6 +89,9 @@ func (a *Service) fencedHints() (hints string) {
 	return hints
 }
 
+// recordWait bounds how long a drain tries to store the site's record.
+const recordWait = 5 * time.Second
+
 // Drain implements api.Service.
 func (a *Service) Drain(ctx context.Context) error {
 	total := a.dirtyBytes()
@@ -105,8 +108,10 @@ func (a *Service) Drain(ctx context.Context) error {
 	if err := a.CheckOwners(ctx, a.opt.Volumes.All()...); err != nil {
 		return api.Errorf(api.CodeUnavailable, "%w%s", err, a.fencedHints())
 	}
-	if err := a.opt.UpdateRecord(ctx); err != nil {
-		return api.Errorf(api.CodeUnavailable, "all acknowledged writes are in the buckets, but a rebuild may lack recent changes: %w", err)
+	ctx, cancel := context.WithTimeout(ctx, recordWait)
+	defer cancel()
+	if err := a.opt.UpdateRecord(ctx); err != nil { // a drain promises only the writes
+		a.opt.Logger.Warn("cannot store the site's record after a drain, so a rebuild may lack recent changes", "err", err)
 	}
 	a.opt.Events.Emit("info", "drained", uuid.Nil, "all acknowledged writes are in the buckets")
 	return nil
