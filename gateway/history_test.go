@@ -15,13 +15,19 @@ func TestHistoryAttributesWaits(t *testing.T) {
 		local := createVolume(t, nodes[0], api.CreateVolume{Name: "local", SizeBytes: 1 << 20, Ack: "local"})
 		object := createVolume(t, nodes[0], api.CreateVolume{Name: "object", SizeBytes: 1 << 20, Ack: "object"})
 		quorum := createVolume(t, nodes[0], api.CreateVolume{Name: "quorum", SizeBytes: 1 << 20, DirtyBudgetBytes: cache.MinDirtyBudget})
+		var objectWrites float32
 		for _, n := range nodes {
 			if v := n.volume(local.ID); v != nil && v.Copy.Assigned() {
 				writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
 				readBlocks(t, v.Medium(), 0, 8)
 			}
 			if v := n.volume(object.ID); v != nil && v.Copy.Assigned() {
-				writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
+				// This bucket takes no simulated time. An upload is delayed only once the replica has joined.
+				until(t, "a write waits for the bucket", func() bool {
+					writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
+					objectWrites++
+					return v.Engine().Waits().Bucket > 0
+				})
 			}
 			if v := n.volume(quorum.ID); v != nil && v.Copy.Assigned() {
 				until(t, "a write waits for the replica", func() bool {
@@ -45,7 +51,7 @@ func TestHistoryAttributesWaits(t *testing.T) {
 				"local": func(w api.Waits, commands float32) bool {
 					return w.JournalSeconds > 0 && w.S3Seconds == 0 && commands == 2
 				},
-				"object": func(w api.Waits, commands float32) bool { return w.S3Seconds > 0 && commands == 1 },
+				"object": func(w api.Waits, commands float32) bool { return w.S3Seconds > 0 && commands == objectWrites },
 				"quorum": func(w api.Waits, _ float32) bool { return w.ReplicationSeconds > 0 && w.BackpressureSeconds > 0 },
 			} {
 				until(t, "the history shows the commands of volume "+name, func() bool {
