@@ -61,6 +61,8 @@ type Options struct {
 	Logger  *slog.Logger
 	// ClusterPeers are further addresses at which a cluster member looks for the other nodes.
 	ClusterPeers []string
+	// LogOutput, if set, is the queue behind Logger. The node reports its faults and dropped lines.
+	LogOutput Output
 }
 
 // service gives Node the methods of the admin API without an exported field.
@@ -185,6 +187,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.served = true
 	n.background.Go(joinCluster)
 	n.background.Go(n.renewCertificates)
+	n.watchOutputs(o.LogOutput)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
 	n.background.Go(n.probeBuckets)
@@ -207,6 +210,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	}
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)
+		n.background.Go(func() { n.super.RetryReady(n.ctx) })
 	}
 	state := n.catalog.State()
 	n.log.Info("gateway serves", "node", state.Node, "version", n.version, "bucket", n.buckets.Home(),
@@ -365,6 +369,9 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 	if n.catalog != nil {
 		errs = append(errs, n.catalog.Close())
+	}
+	if n.audit != nil {
+		n.audit.Flush()
 	}
 	n.saveLedger(ctx)
 	if n.served {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -27,10 +28,14 @@ import (
 	"github.com/isergate/isergate/cmd/isergate-csi/internal/driver"
 	"github.com/isergate/isergate/cmd/isergate-csi/internal/host"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/logqueue"
 )
 
 // version is set by the linker.
 var version string
+
+// stderr keeps a container runtime that does not read the log from blocking calls.
+var stderr = logqueue.ForLog(os.Stderr, func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) })
 
 // stopTimeout is how long calls in progress may take after a signal. They can be repeated.
 const stopTimeout = 20 * time.Second
@@ -43,6 +48,7 @@ var (
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
+	defer stderr.Flush()
 	var err error
 	switch args := append(os.Args[1:], ""); args[0] {
 	case "controller":
@@ -58,7 +64,8 @@ func main() {
 		os.Exit(2)
 	}
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "isergate-csi:", err)
+		fmt.Fprintln(stderr, "isergate-csi:", err)
+		stderr.Flush()
 		os.Exit(1)
 	}
 }
@@ -84,7 +91,7 @@ func parse(flags *flag.FlagSet, args []string) (*driver.Plugin, string, error) {
 		return nil, "", err
 	}
 	key, err := driver.NewKey(string(text))
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level}))
+	log := slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
 	klog.SetSlogLogger(log)
 	return &driver.Plugin{Name: *name, Version: cmp.Or(version, "devel"), Key: key, Log: log}, *socket, err
 }

@@ -90,7 +90,9 @@ func (c *cli) audit() *cobra.Command {
 		RunE: shows(c, gathered(c, (*api.Client).ClusterAudit), func(w io.Writer, log []api.AuditEntry) {
 			row(w, "TIME", "NODE", "WHO", "FROM", "ACTION", "OUTCOME", "PATH", "REQUEST")
 			for _, e := range log {
-				if e.Omitted > 0 {
+				if e.Outcome == "lost" {
+					e.Outcome = fmt.Sprintf("%d lost", e.Omitted)
+				} else if e.Omitted > 0 {
 					e.Outcome += fmt.Sprintf(" (and %d unrecorded)", e.Omitted)
 				}
 				row(w, when(&e.Time), c.nameOf(e.Node), e.Principal, dash(cmp.Or(e.Remote, e.User)), e.Action, e.Outcome, e.Path, dash(strings.TrimSpace(e.Request+" "+e.Changes)))

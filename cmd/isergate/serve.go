@@ -99,17 +99,14 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, clusterPeer
 	if err := level.UnmarshalText([]byte(settings.Log.Level)); err != nil {
 		return err
 	}
-	options := &slog.HandlerOptions{Level: level}
-	log := slog.New(slog.NewTextHandler(c.stderr, options))
-	if settings.Log.Format == "json" {
-		log = slog.New(slog.NewJSONHandler(c.stderr, options))
-	}
+	log, queue := c.queueOutput(settings.Log.Format, level)
+	defer c.flushOutput()
 	if os.Getenv("GOMEMLIMIT") == "" { // the collector works harder before the process outgrows its configuration
 		debug.SetMemoryLimit(int64(settings.Heap()))
 	}
 	go fair.SpareProcessors(ctx)
 	for {
-		node, err := gateway.Start(ctx, gateway.Options{Config: settings, Version: programVersion(), Logger: log, ClusterPeers: clusterPeers})
+		node, err := gateway.Start(ctx, gateway.Options{Config: settings, Version: programVersion(), Logger: log, LogOutput: queue, ClusterPeers: clusterPeers})
 		if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 			return nil // stopped while it was starting
 		}

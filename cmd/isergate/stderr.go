@@ -27,6 +27,7 @@ func (c *cli) complain(err error) {
 		e.Text = errtext.Plain(e.Text)
 	}
 	c.report("error", e, prefixed(e.Text))
+	c.flushOutput()
 }
 
 // warn prints what a person should know beside the result.

@@ -39,22 +39,45 @@ type Log struct {
 	budgets    budgets
 	refusals   refusals
 
-	mu   sync.Mutex // guards the files and view
-	view *view      // nil until Latest has read the files
+	files chan struct{} // held while the files are read or written
+	open  func(path string) (file, error)
+
+	mu           sync.Mutex // guards all below, and is never held during I/O
+	view         *view      // of the files; nil until Latest has read them
+	backlog      []waiting
+	backlogBytes int
+	idle         chan struct{} // closed when the writer ends; nil if none runs
+	writeBegan   time.Time
+	failure      error // of the last write
+	lost         uint64
+	unrecorded   int // lost entries that no entry reports yet
+}
+
+// file is the current file of a Log.
+type file interface {
+	io.WriteCloser
+	io.ReaderAt
+	io.Seeker
+	Sync() error
 }
 
 var _ api.AuditLimiter = (*Log)(nil)
 
 // New returns the log in a data directory. It keeps no file open.
 func New(dir, node string, log *slog.Logger) *Log {
-	return &Log{path: filepath.Join(dir, "audit.log"), node: node, log: log}
+	return &Log{path: filepath.Join(dir, "audit.log"), node: node, log: log, files: make(chan struct{}, 1), open: openFile}
+}
+
+func openFile(path string) (file, error) {
+	return os.OpenFile(path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
 }
 
 // Admit implements api.AuditLimiter.
 func (l *Log) Admit(p api.Principal) error { return l.budgets.check(p.Name) }
 
 // Record implements api.Auditor, and sets Time and Node. The entry also goes to the process log.
-// A disk that fails or hangs does not stop the request: the node has to stay manageable.
+// A disk that fails or hangs does not stop the request: the node has to stay manageable. The
+// entry then waits in memory for the next Record, Retry or Flush.
 func (l *Log) Record(e api.AuditEntry) {
 	if isRefusal(e) {
 		var ok bool
@@ -64,20 +87,13 @@ func (l *Log) Record(e api.AuditEntry) {
 	}
 	e = shorten(e)
 	e.Time, e.Node = time.Now().UTC(), l.node
-	line, _ := json.Marshal(e) // strings and a current time always encode
+	w := encode(e)
 	if !isRefusal(e) {
-		l.budgets.charge(e.Principal, len(line)+1)
+		l.budgets.charge(e.Principal, len(w.line))
 	}
 	l.log.LogAttrs(context.Background(), slog.LevelInfo, "audit", attributes(e)...)
-	done := make(chan error, 1)
-	go func() { done <- l.append(e, string(line)+"\n") }()
-	err := os.ErrDeadlineExceeded
-	select {
-	case err = <-done:
-	case <-time.After(writeTimeout):
-	}
-	if err != nil {
-		l.log.Error("cannot write the audit log", "entry", string(line), "err", err)
+	if err := l.enqueue(w); err != nil {
+		l.log.Error("cannot write the audit log", "entry", strings.TrimSpace(string(w.line)), "err", err)
 	}
 }
 
@@ -91,29 +107,30 @@ func attributes(e api.AuditEntry) (all []slog.Attr) {
 	return all
 }
 
-func (l *Log) append(e api.AuditEntry, line string) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+// append returns how many bytes of text it has written, and whether those are durable. The caller
+// holds l.files.
+func (l *Log) append(text []byte) (n int, synced bool, err error) {
 	if info, err := os.Stat(l.path); err == nil && info.Size() >= rotateBytes {
 		if err := l.rotateLocked(); err != nil {
-			return err
+			return 0, false, err
 		}
 	}
-	f, err := os.OpenFile(l.path, os.O_RDWR|os.O_APPEND|os.O_CREATE, 0o600)
+	f, err := l.open(l.path)
 	if err != nil {
-		return err
+		return 0, false, err
 	}
 	if torn(f) {
-		line = "\n" + line
+		_, err = f.Write([]byte{'\n'})
 	}
-	if _, err = f.WriteString(line); err == nil && l.view != nil {
-		l.view.add(e)
+	if err == nil {
+		n, err = f.Write(text)
 	}
-	return errors.Join(err, f.Sync(), f.Close())
+	unsynced := errors.Join(f.Sync(), f.Close())
+	return n, unsynced == nil, errors.Join(err, unsynced)
 }
 
 // torn reports whether a crash or a full disk has cut a file's last line short.
-func torn(f *os.File) bool {
+func torn(f file) bool {
 	var last [1]byte
 	size, _ := f.Seek(0, io.SeekEnd)
 	n, _ := f.ReadAt(last[:], size-1) // fails if the file is empty
@@ -167,22 +184,52 @@ func (l *Log) rotateLocked() error {
 }
 
 // Latest returns the latest entries and a selection of earlier ones, newest last. It skips
-// incomplete lines.
+// incomplete lines, and includes the entries that wait for the disk.
 func (l *Log) Latest() ([]api.AuditEntry, error) {
+	if err := l.loadView(); err != nil {
+		return nil, err
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.view == nil {
-		v := new(view)
-		generations, err := l.generationsLocked()
-		for _, n := range generations {
-			err = errors.Join(err, read(l.file(n), v.add))
+	entries := l.view.entries()
+	for _, w := range l.backlog[max(0, len(l.backlog)-latestEntries):] {
+		entries = append(entries, w.entry)
+	}
+	return entries, nil
+}
+
+// loadView reads the files once. It does not wait behind a write that hangs.
+func (l *Log) loadView() error {
+	for {
+		l.mu.Lock()
+		loaded, hung := l.view != nil, l.hungLocked(stallAfter)
+		l.mu.Unlock()
+		if loaded {
+			return nil
+		} else if hung != nil {
+			return api.Errorf(api.CodeUnavailable, "cannot read the audit log: %w", hung)
 		}
-		if err != nil {
-			return v.entries(), err
+		select {
+		case l.files <- struct{}{}:
+			defer func() { <-l.files }()
+			return l.readViewLocked()
+		case <-time.After(writeTimeout):
 		}
+	}
+}
+
+func (l *Log) readViewLocked() error {
+	v := new(view)
+	generations, err := l.generationsLocked()
+	for _, n := range generations {
+		err = errors.Join(err, read(l.file(n), v.add))
+	}
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		l.view = v
 	}
-	return l.view.entries(), nil
+	return err
 }
 
 func read(path string, add func(api.AuditEntry)) error {

@@ -14,6 +14,7 @@ import (
 // endedBy lists the events that begin a lasting fault, and the event that ends each. Without one,
 // the fault lasts until End or a restart. A new process raises the event again if the cause remains.
 var endedBy = map[string]string{
+	"audit_log_failing":         "audit_log_works",
 	"charts_failing":            "charts_work",
 	"collection_failing":        "collection_works",
 	"config_reload_failed":      "config_reloaded",
@@ -21,8 +22,10 @@ var endedBy = map[string]string{
 	"directory_in_memory":       "",
 	"disk_low":                  "disk_not_low",
 	"disk_not_mounted":          "",
+	"event_file_failing":        "event_file_works",
 	"files_used_up":             "files_available",
 	"journal_file_deleted":      "",
+	"log_failing":               "log_works",
 	"master_key_unavailable":    "master_key_available",
 	"memory_limit_low":          "",
 	"memory_setting_low":        "",

@@ -5,12 +5,14 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/vfs"
@@ -28,6 +30,11 @@ const maxEventFile = 8 << 20
 // maxUnwritten is enough for a failover that raises two events for every volume.
 const maxUnwritten = 8192
 
+const (
+	retryEvery = 2 * time.Second  // a failed write
+	stallAfter = 10 * time.Second // a longer write is a fault
+)
+
 // Open takes in what the data directory holds, and keeps there what comes, until close. It is called once, before any event.
 func (l *Log) Open(dir string) {
 	path := filepath.Join(dir, "events")
@@ -39,7 +46,7 @@ func (l *Log) Open(dir string) {
 			l.kept.add(e)
 		}
 	}
-	l.unwritten, l.written = make(chan cache.Event, maxUnwritten), make(chan struct{})
+	l.unwritten, l.written, l.closing = make(chan cache.Event, maxUnwritten), make(chan struct{}), make(chan struct{})
 	w := writer{path: path, count: len(newer), written: history{slices.Clone(l.kept.older), slices.Clone(l.kept.latest)}}
 	go l.write(&w, l.unwritten)
 }
@@ -64,13 +71,49 @@ func readEvents(path string, log *slog.Logger) (events []cache.Event) {
 	return events
 }
 
+// write retries an event until it is saved. After Close, it retries only once.
 func (l *Log) write(w *writer, unwritten <-chan cache.Event) {
 	defer close(l.written)
 	for e := range unwritten {
-		if err := w.append(e); err != nil {
+		err := l.save(w, e)
+		if err != nil {
 			l.log.Warn("cannot save an event", "type", e.Type, "err", err)
 		}
+		for open := true; err != nil && open; err = l.save(w, e) {
+			select {
+			case <-time.After(retryEvery):
+			case <-l.closing:
+				open = false
+			}
+		}
+		if err != nil {
+			l.dropped.Add(1)
+		}
 	}
+}
+
+func (l *Log) save(w *writer, e cache.Event) error {
+	l.mu.Lock()
+	l.writeBegan = time.Now()
+	l.mu.Unlock()
+	err := w.append(e)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.writeBegan, l.failure = time.Time{}, err
+	return err
+}
+
+// Dropped returns how many events did not get into the files.
+func (l *Log) Dropped() uint64 { return l.dropped.Load() }
+
+// Fault returns why events are not reaching the files, or nil.
+func (l *Log) Fault() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.writeBegan.IsZero() && time.Since(l.writeBegan) >= stallAfter {
+		return fmt.Errorf("the disk has not answered for %v", stallAfter)
+	}
+	return l.failure
 }
 
 // writer owns the files.
@@ -90,9 +133,10 @@ func (w *writer) append(e cache.Event) error {
 	if err != nil {
 		return err
 	}
-	w.count++
-	w.written.add(e)
-	_, err = f.Write(lines(e))
+	if _, err = f.Write(lines(e)); err == nil {
+		w.count++
+		w.written.add(e)
+	}
 	return errors.Join(err, f.Close())
 }
 
@@ -105,7 +149,7 @@ func (w *writer) rotate() error {
 			return err
 		}
 	}
-	if err := os.Rename(w.path, w.path+".1"); err != nil {
+	if err := os.Rename(w.path, w.path+".1"); err != nil && !errors.Is(err, fs.ErrNotExist) { // an operator may have deleted it
 		return err
 	}
 	w.count = 0
@@ -130,6 +174,7 @@ func (l *Log) Close(ctx context.Context) error {
 		return nil
 	}
 	close(unwritten)
+	close(l.closing)
 	select {
 	case <-l.written:
 		return nil

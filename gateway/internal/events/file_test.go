@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/uuid"
@@ -57,4 +58,33 @@ func TestEventsOutliveTheProcess(t *testing.T) {
 	if err != nil || len(files) != 2 {
 		t.Errorf("%q, %v", files, err)
 	}
+}
+
+func TestEventsWaitForAFailingFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := filepath.Join(t.TempDir(), "missing")
+		l := New(slog.New(slog.DiscardHandler))
+		l.Open(dir)
+		l.Emit("info", "drained", uuid.Nil, "first")
+		if time.Sleep(time.Minute); l.Fault() == nil {
+			t.Error("no fault")
+		}
+		if err := os.Mkdir(dir, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(time.Minute); l.Fault() != nil || len(readEvents(filepath.Join(dir, "events"), l.log)) != 1 {
+			t.Errorf("the event is not saved; fault %v", l.Fault())
+		}
+
+		if err := os.RemoveAll(dir); err != nil {
+			t.Fatal(err)
+		}
+		for range maxUnwritten + 10 {
+			l.Emit("info", "drained", uuid.Nil, "")
+		}
+		began := time.Now()
+		if err := l.Close(t.Context()); err != nil || time.Since(began) > 0 || l.Dropped() != maxUnwritten+10 {
+			t.Errorf("Close: %v after %v, with %d dropped", err, time.Since(began), l.Dropped())
+		}
+	})
 }

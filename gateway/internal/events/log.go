@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -21,11 +22,16 @@ type Log struct {
 	Counter *prometheus.CounterVec
 
 	written chan struct{} // closed when all of unwritten is in a file, or was given up
+	closing chan struct{} // closed by Close
+	dropped atomic.Uint64
 
 	mu        sync.Mutex // guards the rest
 	kept      history
 	faults    map[faultKey]api.Fault
 	unwritten chan cache.Event // to the files; nil: nothing is kept there
+
+	writeBegan time.Time // zero unless a write is in flight
+	failure    error     // of the last write
 }
 
 // New returns an empty log, which is kept in memory until Open.
@@ -64,7 +70,10 @@ func (l *Log) Add(e cache.Event) {
 	defer l.mu.Unlock()
 	select {
 	case l.unwritten <- e:
-	default: // the disk does not answer
+	default:
+		if l.unwritten != nil { // the disk does not answer
+			l.dropped.Add(1)
+		}
 	}
 	l.kept.add(e)
 	l.trackLocked(e)

@@ -11,6 +11,10 @@ import (
 
 // impairments has the text of node_impaired for each type of fault. %s stands for the nodes.
 var impairments = map[string]advice{
+	"audit_log_failing": {
+		"The audit log cannot be written on %s, so new entries wait in memory and may be lost.",
+		"Check the space, permissions and disk of the data directory before you restart the node. The process log has the entries too.", "problem list --details",
+	},
 	"charts_failing": {
 		"The charts cannot be stored on %s, so they will have a gap.", "Check the space and permissions of the directory charts in the data directory.", "problem list --details",
 	},
@@ -28,8 +32,15 @@ var impairments = map[string]advice{
 		"A disk is not mounted on %s, so the gateway uses the directory below its mount point.",
 		"Find out which holds the current data. Then stop the gateway and mount the disk, or remove it from /etc/fstab.", "problem list --details",
 	},
+	"event_file_failing": {
+		"Events cannot be saved on %s, so a restart would lose the latest ones.", "Check the space, permissions and disk of the data directory.", "problem list --details",
+	},
 	"files_used_up": {
 		"File descriptors have run out on %s, so logins are refused and uploads may wait.", "Connect fewer initiators, or raise LimitNOFILE and restart.", "session list",
+	},
+	"log_failing": {
+		"The process log is blocked on %s, so its lines are delayed or dropped. Hosts are still served.",
+		"Repair what reads the gateway's standard error, such as journald or the container runtime.", "problem list --details",
 	},
 	"master_key_unavailable": {
 		"The key command is failing on %s, so encrypted volumes cannot be served there.", "Repair the key service. The command is retried.", "key status",

@@ -7,6 +7,8 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Supervisor is what started this process, if it speaks sd_notify(3). The zero
@@ -50,6 +52,13 @@ func (s Supervisor) Notify(state string) error {
 		return fmt.Errorf("service manager: %w", err)
 	}
 	return nil
+}
+
+// RetryReady repeats READY=1 until it is delivered or ctx ends. A manager that was too busy for the
+// first message would otherwise kill a serving node when the start times out.
+func (s Supervisor) RetryReady(ctx context.Context) {
+	for backoff.Sleep(ctx, notifyTimeout) == nil && s.Notify("READY=1") != nil {
+	}
 }
 
 // KeepAlive sends signs of life until ctx ends, as long as alive says so.
