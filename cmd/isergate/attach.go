@@ -13,17 +13,23 @@ import (
 
 func (c *cli) volumeAttach() *cobra.Command {
 	var r api.AttachVolume
+	var lun func() *int
 	cmd := &cobra.Command{
 		Use: "attach NAME HOST", Short: "Give a host access to a volume, and print how it logs in", Args: cobra.ExactArgs(2),
 		Long: `Give a host access to a volume, and print its target, LUN, portals and CHAP secret. HOST is a name from
 "isergate host add", or an initiator name. Each host gets a target of its own, where it sees only its disks.
-Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.`,
+Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.
+
+A shared disk gets the LUN that it has at its other hosts, unless this host has used that number before.
+With --lun such a number is allowed: first remove the host's old device at that number.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			r.LUN = lun()
 			a, err := node.AttachVolume(ctx, args[0], args[1], r)
 			if err != nil {
 				return err
 			}
 			c.warnOfSourceInUse(ctx, node, args[0])
+			c.noteOtherLUNs(ctx, node, a)
 			return c.print(a, func(w io.Writer) {
 				if printAttachment(w, a); a.HostName != "" {
 					printHostSteps(w, a, false)
@@ -33,7 +39,24 @@ Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.`,
 	}
 	cmd.Flags().BoolVar(&r.Exclusive, "exclusive", false, "fail if the volume has another LUN, and allow none until the detach")
 	cmd.Flags().BoolVar(&r.ReadOnly, "read-only", false, "refuse the host's writes")
+	lun = lunFlag(cmd)
+	cmd.Flags().Lookup("lun").Usage = "logical unit number (default: that at the disk's other hosts, or an unused one)"
 	return cmd
+}
+
+// noteOtherLUNs names the hosts that have an attached disk at another number.
+func (c *cli) noteOtherLUNs(ctx context.Context, node *api.Client, a api.Attachment) {
+	all, _ := node.Attachments(ctx, a.VolumeUUID, "") // the disk is attached, with or without the note
+	var others []string
+	for _, other := range all {
+		if other.Snapshot == a.Snapshot && other.LUN != a.LUN {
+			others = append(others, fmt.Sprintf("LUN %d at %s", other.LUN, hostOf(other.HostName, other.Host)))
+		}
+	}
+	if others != nil {
+		c.note("the disk is LUN %d at %s, but %s. ESXi needs equal numbers for a shared disk: detach it, and attach it with a --lun that is free at each host",
+			a.LUN, hostOf(a.HostName, a.Host), shortList(others))
+	}
 }
 
 func printAttachment(w io.Writer, a api.Attachment) {

@@ -29,6 +29,9 @@ type AttachVolume struct {
 	// Exclusive requires that the volume has no other LUN, and refuses others until the detach.
 	Exclusive bool `json:"exclusive,omitempty"`
 	ReadOnly  bool `json:"read_only,omitempty"` // a snapshot always is
+	// LUN chooses the number. By default it is the one that the disk has at other hosts, if this host has
+	// never used it, and otherwise the one that has been free for longest.
+	LUN *int `json:"lun,omitempty"`
 }
 
 // Attachment is what a host needs to find and use a disk.

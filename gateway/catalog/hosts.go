@@ -1,8 +1,11 @@
 package catalog
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/google/uuid"
@@ -46,6 +49,19 @@ func (s *State) LeastRecentLUN(t *Target) (number uint16) {
 		}
 	}
 	return number
+}
+
+// LUNsOf returns the numbers at which targets present a logical unit, the most common first.
+func (s *State) LUNsOf(unit uuid.UUID) []uint16 {
+	uses := map[uint16]int{}
+	for i := range s.Targets {
+		for _, l := range s.Targets[i].LUNs {
+			if l.Unit() == unit {
+				uses[l.Number]++
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(uses), func(a, b uint16) int { return cmp.Or(uses[b]-uses[a], cmp.Compare(a, b)) })
 }
 
 // VolumeLUN returns the LUN that presents a volume itself, or nil. The pointer is into t.

@@ -51,7 +51,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 			return err
 		}
 		var t *catalog.Target
-		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, sessions); err != nil {
+		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, r.LUN, sessions); err != nil {
 			return err
 		}
 		missing := t.ACL(host) == nil
@@ -129,35 +129,56 @@ func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolu
 }
 
 // attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
-// sessions counts those of each target, or is nil if they are unknown.
-func attach(s *catalog.State, site, scope, host string, want catalog.LUN, sessions map[string]int) (_ *catalog.Target, added bool, _ error) {
+// number is the caller's choice, or nil. sessions counts those of each target, or is nil if they are
+// unknown.
+func attach(s *catalog.State, site, scope, host string, want catalog.LUN, number *int, sessions map[string]int) (_ *catalog.Target, added bool, _ error) {
 	if err := rules.Require(s, rules.Attachments); err != nil {
 		return nil, false, err
 	}
-	var room *catalog.Target
+	var roomy []*catalog.Target
 	for i := range s.Targets {
 		t := &s.Targets[i]
 		if t.Host != host {
 			continue
 		}
 		if has := rules.ExistingLUN(s, t.Name, want.Unit(), nil); has != nil {
-			return t, false, checkSameAttachment(s, t, *has, want, scope)
+			return t, false, checkSameAttachment(s, t, *has, want, number, scope)
 		}
-		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget && (room == nil || t.Name < room.Name) {
-			room = t
+		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget {
+			roomy = append(roomy, t)
 		}
 	}
-	if room == nil {
+	if roomy == nil {
 		t := s.NewHostTarget(site, scope, host)
 		reclaimHostTarget(s, scope, sessions)
 		if err := rules.AddTarget(s, t.Name); err != nil {
 			return nil, false, err
 		}
-		room = s.Target(t.Name)
-		*room = t
+		*s.Target(t.Name) = t
+		roomy = append(roomy, s.Target(t.Name))
 	}
-	_, err := rules.MapLUN(s, room.Name, want, new(int(s.LeastRecentLUN(room))))
+	slices.SortFunc(roomy, func(x, y *catalog.Target) int { return strings.Compare(x.Name, y.Name) })
+	room, chosen := placeLUN(s, roomy, want.Unit(), number)
+	_, err := rules.MapLUN(s, room.Name, want, &chosen)
 	return room, true, err
+}
+
+// placeLUN chooses one of a host's targets and a number for a disk. Clustered hosts such as ESXi
+// need equal numbers for a shared disk, but a number that the host has used before may still have a
+// stale device there, so only the caller can ask for that.
+func placeLUN(s *catalog.State, targets []*catalog.Target, unit uuid.UUID, number *int) (*catalog.Target, int) {
+	if number != nil {
+		free := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.LUN(uint16(*number)) == nil })
+		return targets[max(free, 0)], *number // MapLUN refuses a number that is invalid or taken
+	}
+	for _, n := range s.LUNsOf(unit) {
+		for _, t := range targets {
+			if t.LUN(n) == nil && s.LUNHistory(catalog.LUNAddress{Target: t.Name, Number: n}) == nil {
+				return t, int(n)
+			}
+		}
+	}
+	return targets[0], int(s.LeastRecentLUN(targets[0]))
 }
 
 // checkHostCount refuses to give disks to one more host than a scope's limit allows.
@@ -196,13 +217,17 @@ func reclaimHostTarget(s *catalog.State, scope string, sessions map[string]int) 
 	}
 }
 
-func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.LUN, scope string) error {
+func checkSameAttachment(s *catalog.State, t *catalog.Target, has, want catalog.LUN, number *int, scope string) error {
 	if err := checkAttachedWithin(t, api.Scope{Prefix: scope}); err != nil {
 		return err
 	}
 	if has.ReadOnly != want.ReadOnly || has.Exclusive != want.Exclusive {
 		return rules.Conflict("volume %s is attached to %s with exclusive=%t and read-only=%t: detach it first",
 			rules.DescribeLUN(s, has).Disk(), t.Host, has.Exclusive, has.ReadOnly).Because(api.ReasonAlreadyMapped)
+	}
+	if number != nil && *number != int(has.Number) {
+		return rules.Conflict("volume %s is attached to %s as LUN %d: detach it first",
+			rules.DescribeLUN(s, has).Disk(), t.Host, has.Number).Because(api.ReasonAlreadyMapped)
 	}
 	return nil
 }
