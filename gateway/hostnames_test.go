@@ -13,7 +13,11 @@ import (
 
 func mustListHosts(t *testing.T, c *api.Client, want ...api.Host) {
 	t.Helper()
-	if got, err := c.Hosts(t.Context()); err != nil || !reflect.DeepEqual(got, append([]api.Host{}, want...)) {
+	got, err := c.Hosts(t.Context())
+	for i := range got {
+		got[i].Paths = nil // see paths_test.go
+	}
+	if err != nil || !reflect.DeepEqual(got, append([]api.Host{}, want...)) {
 		t.Fatalf("got hosts %+v (%v), want %+v", got, err, want)
 	}
 }

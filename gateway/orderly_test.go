@@ -50,7 +50,7 @@ func newEarlyAckSite(w *simWorld, zones string) *earlyAckSite {
 func (s *earlyAckSite) awaitHealthy() {
 	s.w.t.Helper()
 	s.await("all replicas are in sync, and no problem is open", func() bool {
-		expected := strings.NewReplacer("notice weak_policy;", "", "notice single_path;", "")
+		expected := strings.NewReplacer("notice weak_policy;", "")
 		return s.state().Redundancy() == meta.Redundancy{Volumes: len(s.disks)} && expected.Replace(s.problems()) == ""
 	})
 }

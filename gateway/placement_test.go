@@ -66,7 +66,11 @@ func (s placedSite) awaitSurvival(text string) {
 	s.w.t.Helper()
 	s.await(text, func() bool {
 		o, err := s.client().Overview(s.w.t.Context())
-		return err == nil && o.Survives != nil && o.Survives.Text == text
+		if err != nil || o.Survives == nil {
+			return false
+		}
+		ofVolumes, _, _ := strings.Cut(o.Survives.Text, " The loss of") // the test's host has one session
+		return ofVolumes == text
 	})
 }
 
@@ -76,7 +80,9 @@ func (s placedSite) problems() (text string) {
 		return err.Error()
 	}
 	for _, p := range h.Problems {
-		text += fmt.Sprint(p.Severity, " ", p.Code, ";")
+		if p.Code != api.ProblemSinglePath { // the test's host has one session
+			text += fmt.Sprint(p.Severity, " ", p.Code, ";")
+		}
 	}
 	return text
 }

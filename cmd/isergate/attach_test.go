@@ -18,3 +18,19 @@ func TestAttachCommands(t *testing.T) {
 	s.ok("volume detach v --all", "detached from "+shellHost)
 	s.ok("volume detach v "+shellHost, "no such attachment")
 }
+
+func TestAttachAtAChosenLUN(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create v --size 1MiB")
+	s.ok("host add esx1 " + shellHost)
+	s.ok("host show esx1", shellHost)
+	s.ok("volume attach v esx1 --lun 7")
+	s.ok("volume attach v " + shellHost + "2")
+	s.ok("volume attachments --host "+shellHost+"2", "  7\n")
+	s.failsWith(exitFailed, api.ReasonAlreadyMapped, "volume attach v esx1 --lun 8")
+	s.exits(exitUsage, "volume attach v "+shellHost+"3 --lun 256", "outside 0 to 255")
+	s.exits(exitOK, "volume attach v "+shellHost+"3 --lun 8", "is LUN 8 at "+shellHost+"3, but LUN 7 at esx1")
+	s.ok("host list", "PATHS", "0 of 1")
+	s.ok("host show esx1", "Path through", "missing")
+	s.failsWith(exitFailed, api.ReasonHostNotFound, "host show esx9")
+}

@@ -99,7 +99,15 @@ Such a token works once, within 10 minutes, and only a node's own socket issues 
 	}
 	change := func(use, short, state, done string) *cobra.Command {
 		return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(1), RunE: c.acts(func(node *api.Client, ctx context.Context, name string) error {
-			return node.ChangeNode(ctx, name, api.ChangeNode{State: state})
+			var cutOff []string
+			if state == "gone" {
+				cutOff = dependentHosts(ctx, node, name)
+			}
+			err := node.ChangeNode(ctx, name, api.ChangeNode{State: state})
+			if err == nil && cutOff != nil {
+				c.warn("the removal cuts off %s: %s", hostNames(cutOff), connectAdvice)
+			}
+			return err
 		}, done)}
 	}
 	var wait time.Duration
@@ -110,6 +118,7 @@ Such a token works once, within 10 minutes, and only a node's own socket issues 
 				return err
 			}
 			c.warnFewer(ctx, node)
+			c.warnOfDependentHosts(ctx, node, args[0])
 			if wait == 0 {
 				return c.done("Node %s is draining: see \"isergate cluster list\".", args[0])
 			}

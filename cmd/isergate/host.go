@@ -14,11 +14,11 @@ import (
 
 func (c *cli) host() *cobra.Command {
 	show := &cobra.Command{
-		Use: "list", Short: "List hosts with their volumes", Args: cobra.NoArgs,
+		Use: "list", Short: "List hosts with their volumes and paths", Args: cobra.NoArgs,
 		RunE: shows(c, (*api.Client).Hosts, func(w io.Writer, hosts []api.Host) {
-			row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES")
+			row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES", "PATHS")
 			for _, h := range hosts {
-				row(w, dash(h.Name), h.Initiator, h.Sessions, shortList(h.Volumes))
+				row(w, dash(h.Name), h.Initiator, h.Sessions, shortList(h.Volumes), pathSummary(h.Paths))
 			}
 		}),
 	}
@@ -27,7 +27,34 @@ func (c *cli) host() *cobra.Command {
 		Long: `Forget the name of a host that has no attached volume. Access that was granted with "isergate acl add" stays.`,
 		RunE: c.acts((*api.Client).RemoveHost, "Host %s removed."),
 	}
-	return group("host", "Name hosts, and connect them to their volumes", c.hostAdd(), show, c.hostConnect(), remove)
+	return group("host", "Name hosts, and connect them to their volumes", c.hostAdd(), show, c.hostShow(), c.hostConnect(), remove)
+}
+
+func (c *cli) hostShow() *cobra.Command {
+	find := func(node *api.Client, ctx context.Context, name string) (api.Host, error) {
+		hosts, err := node.Hosts(ctx)
+		if err != nil {
+			return api.Host{}, err
+		}
+		for _, h := range hosts {
+			if hostOf(h.Name, h.Initiator) == name || strings.EqualFold(h.Initiator, name) {
+				return h, nil
+			}
+		}
+		return api.Host{}, api.Errorf(api.CodeNotFound, `there is no host %.80q: see "isergate host list"`, name).Because(api.ReasonHostNotFound)
+	}
+	return &cobra.Command{
+		Use: "show HOST", Short: "Show a host's volumes, and its path through each server", Args: cobra.ExactArgs(1),
+		RunE: showsNamed(c, find, func(w io.Writer, h api.Host) {
+			row(w, "Name", dash(h.Name))
+			row(w, "Initiator", h.Initiator)
+			row(w, "Volumes", list(h.Volumes))
+			row(w, "Sessions", h.Sessions)
+			for _, p := range h.Paths {
+				row(w, "Path through "+p.NodeName, p.State)
+			}
+		}),
+	}
 }
 
 func (c *cli) hostAdd() *cobra.Command {

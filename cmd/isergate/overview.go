@@ -99,6 +99,9 @@ func (c *cli) clusterStatus() *cobra.Command {
 						row(w, nodeName(n.ClusterNode), dash(n.Address), condition(n.ClusterNode), s.Version, serves(n.ClusterNode), size(s.DirtyBytes), s.Sessions)
 					}
 				}
+				if o.Survives != nil {
+					fmt.Fprintln(w, o.Survives.Text)
+				}
 				if o.Verdict != "" {
 					fmt.Fprintln(w)
 					printProblems(w, slices.DeleteFunc(o.Problems, func(p api.Problem) bool { return p.Dismissed }), false)

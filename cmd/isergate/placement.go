@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,38 +40,103 @@ func (c *cli) volumeRelease() *cobra.Command {
 
 func (c *cli) clusterMaintain() *cobra.Command {
 	var length, wait time.Duration
+	var ignored ignoredHosts
 	cmd := &cobra.Command{
 		Use: "maintain NODE", Short: "Hand over a node's volumes for planned downtime, keeping its replicas", Args: cobra.ExactArgs(1),
+		Long: `Hand over a node's volumes for planned downtime, keeping its replicas. The command succeeds once the
+cluster and the hosts can do without the node.
+
+It first waits until each host that is logged in to the node has a working path through another server.
+If one has none, the command names it and fails, and the maintenance does not begin. An ignored host
+loses its disks while the node is down, unless it logs in elsewhere, as at a redirecting portal.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			if err := node.StartMaintenance(ctx, args[0], api.StartMaintenance{DurationSeconds: length.Seconds()}); err != nil {
+			name := args[0]
+			waiting, cancel := context.WithTimeout(ctx, wait)
+			defer cancel()
+			if wait > 0 {
+				if err := c.awaitOtherPaths(waiting, node, name, ignored); err != nil {
+					return err
+				}
+			}
+			if err := node.StartMaintenance(ctx, name, api.StartMaintenance{DurationSeconds: length.Seconds()}); err != nil {
 				return err
 			}
 			if wait == 0 {
-				return c.done("Node %s is entering maintenance: see \"isergate cluster list\".", args[0])
+				c.warnOfDependentHosts(ctx, node, name)
+				return c.done("Node %s is entering maintenance: see \"isergate cluster list\".", name)
 			}
-			if err := c.awaitMaintenance(ctx, node, args[0], wait); err != nil {
+			if err := c.awaitMaintenance(waiting, node, name, ignored); err != nil {
 				return err
 			}
-			return c.done("Node %[1]s can be stopped. When it is back, run: isergate cluster resume %[1]s", args[0])
+			if ignored.all || len(ignored.names) > 0 {
+				c.warnOfDependentHosts(ctx, node, name)
+			}
+			return c.done("Node %[1]s can be stopped. When it is back, run: isergate cluster resume %[1]s", name)
 		}),
 	}
 	cmd.Flags().Var(newDuration(&length, time.Hour), "for", "length of the maintenance")
 	cmd.Flags().Var(newDuration(&wait, time.Minute), "wait", "wait up to this long until the node can be stopped")
+	cmd.Flags().StringArrayVar(&ignored.names, "ignore-host", nil, "proceed although this `HOST` has no other path; repeat it for several")
+	cmd.Flags().BoolVar(&ignored.all, "ignore-all-hosts", false, "proceed whichever hosts have no other path")
 	return cmd
 }
 
-func (c *cli) awaitMaintenance(ctx context.Context, node *api.Client, name string, wait time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
+// ignoredHosts are those that the operator allows a maintenance to cut off.
+type ignoredHosts struct {
+	names []string
+	all   bool
+}
+
+// pending says why the other hosts need a node, or returns "".
+func (h ignoredHosts) pending(n api.ClusterNode) string {
+	if h.all {
+		return ""
+	}
+	if len(n.CutsOff) == 0 {
+		return n.PathsPending // its sessions may be unknown
+	}
+	if rest := slices.DeleteFunc(slices.Clone(n.CutsOff), func(host string) bool { return slices.Contains(h.names, host) }); len(rest) > 0 {
+		return "that would cut off " + hostNames(rest)
+	}
+	return ""
+}
+
+// awaitOtherPaths precedes a maintenance, so that a refusal changes nothing. It leaves other errors,
+// such as an unknown node or a lost quorum, to the request that follows.
+func (c *cli) awaitOtherPaths(ctx context.Context, node *api.Client, name string, ignored ignoredHosts) error {
+	var last api.ClusterNode
+	text, _ := c.poll(ctx, "cluster maintain", func() (string, error) {
+		s, err := node.Cluster(ctx)
+		if at := nodeIndex(s, name); err == nil && s.Error == "" && at >= 0 {
+			last = s.Nodes[at]
+		}
+		return ignored.pending(last), nil
+	})
+	if text == "" {
+		return nil
+	}
+	state := "The maintenance has not begun."
+	if last.MaintenanceUntil != nil {
+		state = fmt.Sprintf(`The earlier maintenance continues until "isergate cluster resume %s".`, name)
+	}
+	return api.Errorf(api.CodeTimeout, "do not stop node %s: %s\n%s See \"isergate host list\"; %s.\nTo accept the outage of a host, add --ignore-host HOST.",
+		name, ignored.pending(last), state, connectAdvice)
+}
+
+func (c *cli) awaitMaintenance(ctx context.Context, node *api.Client, name string, ignored ignoredHosts) error {
 	text, err := c.poll(ctx, "cluster maintain", func() (string, error) {
 		s, err := node.Cluster(ctx)
 		if err != nil {
 			return "the gateway does not answer", nil
 		}
-		if at := nodeIndex(s, name); at >= 0 && s.Nodes[at].MaintenanceUntil != nil {
-			return s.Nodes[at].MaintenancePending, nil
+		at := nodeIndex(s, name)
+		if at < 0 || s.Nodes[at].MaintenanceUntil == nil {
+			return "", api.Errorf(api.CodeConflict, "the maintenance of node %s ended before the node could be stopped", name)
 		}
-		return "", api.Errorf(api.CodeConflict, "the maintenance of node %s ended before the node could be stopped", name)
+		if n := s.Nodes[at]; n.MaintenancePending != n.PathsPending {
+			return n.MaintenancePending, nil
+		}
+		return ignored.pending(s.Nodes[at]), nil
 	})
 	if text != "" {
 		return api.Errorf(api.CodeTimeout, "do not stop node %s yet: %s; it stays in maintenance until \"isergate cluster resume %[1]s\"", name, text)

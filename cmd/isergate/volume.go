@@ -123,7 +123,7 @@ func (c *cli) volumeList() *cobra.Command {
 			if trash {
 				return c.print(volumes, func(w io.Writer) { printDeletedVolumes(w, volumes) })
 			}
-			return c.print(volumes, func(w io.Writer) { printVolumes(w, volumes, c.details) })
+			return c.print(volumes, func(w io.Writer) { printVolumes(w, qualifySurvival(ctx, node, volumes), c.details) })
 		}),
 	}
 	cmd.Flags().BoolVar(&trash, "deleted", false, "list the volumes that can be undeleted instead")
@@ -163,7 +163,13 @@ func mappings(all []api.Mapping, details bool) string {
 func (c *cli) volumeShow() *cobra.Command {
 	return c.withDetails(&cobra.Command{
 		Use: "show NAME", Short: "Show a volume's state, hosts, and what its data survives", Args: cobra.ExactArgs(1),
-		RunE: showsNamed(c, (*api.Client).Volume, func(w io.Writer, v api.Volume) { printVolume(w, v, c.details) }),
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			v, err := node.Volume(ctx, args[0])
+			if err != nil {
+				return err
+			}
+			return c.print(v, func(w io.Writer) { printVolume(w, qualifySurvival(ctx, node, []api.Volume{v})[0], c.details) })
+		}),
 	})
 }
 

@@ -283,6 +283,15 @@ groups:
           summary: Garbage collection is failing in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      # These are notices, because a host may have one path by choice. Dismissing them ends the alert.
+      - alert: IsergateHostPathMissing
+        expr: max by (job, code) (isergate_problems{code=~"single_path|path_missing"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A host lacks a path to {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateWebhookFailing
         expr: max by (job, code) (isergate_problems{code="webhook_failing"}) > 0
         for: 10m

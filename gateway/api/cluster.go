@@ -76,6 +76,13 @@ type ClusterNode struct {
 
 	// Unfit is set while the node serves worse than its peers, which therefore get its volumes.
 	Unfit *Unfit `json:"unfit,omitempty"`
+
+	// CutsOff lists the hosts that would lose disks if the node stopped now, by name or else by initiator.
+	// Paths through nodes that are down, draining or in maintenance do not count.
+	CutsOff []string `json:"cuts_off,omitempty"`
+	// PathsPending says why hosts need the node. During maintenance it is also MaintenancePending, once
+	// nothing else is.
+	PathsPending string `json:"paths_pending,omitempty"`
 }
 
 // The values of Unfit.Cause.

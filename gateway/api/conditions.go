@@ -6,7 +6,7 @@ import "time"
 type Conditions struct {
 	Faults       []Fault    `json:"faults,omitempty"`
 	Certificates []Validity `json:"certificates,omitempty"`
-	// Hosts gives the start of each initiator's oldest session, discovery aside.
+	// Hosts gives the start of each initiator's oldest session, discovery aside. Older releases read it.
 	Hosts map[string]time.Time `json:"hosts,omitempty"`
 	// Settings has a cluster member's value of each site-wide setting. Secrets appear as digests.
 	Settings map[string]string `json:"settings,omitempty"`

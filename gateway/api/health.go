@@ -13,7 +13,7 @@ type HealthService interface {
 	Health(ctx context.Context) (Health, error)
 	// AcknowledgeProblem closes a problem whose Action is ActionAcknowledge.
 	AcknowledgeProblem(ctx context.Context, id string, r AcknowledgeProblem) error
-	// DismissProblem marks a notice as dismissed for the volumes that it names now.
+	// DismissProblem marks a notice as dismissed for the volumes or hosts that it names now.
 	DismissProblem(ctx context.Context, id string) error
 	// RestoreProblem undoes DismissProblem.
 	RestoreProblem(ctx context.Context, id string) error
@@ -70,6 +70,8 @@ const (
 	ProblemNodeImpaired        ProblemCode = "node_impaired"
 	ProblemCredentialExpiring  ProblemCode = "credential_expiring"
 	ProblemSinglePath          ProblemCode = "single_path"
+	ProblemPathMissing         ProblemCode = "path_missing"
+	ProblemHostDisconnected    ProblemCode = "host_disconnected"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"
@@ -105,6 +107,7 @@ type Problem struct {
 
 	Nodes    []string `json:"nodes,omitempty"`   // IDs
 	Volumes  []string `json:"volumes,omitempty"` // names, sorted
+	Hosts    []string `json:"hosts,omitempty"`   // names, or else initiator names; sorted
 	Bucket   string   `json:"bucket,omitempty"`  // URL
 	Schedule string   `json:"schedule,omitempty"`
 

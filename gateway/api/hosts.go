@@ -26,6 +26,8 @@ type Host struct {
 	Initiator string   `json:"initiator"`
 	Volumes   []string `json:"volumes"`  // attached, each as VOLUME or VOLUME@SNAPSHOT
 	Sessions  int      `json:"sessions"` // on the nodes that answer
+	// Paths has an entry for each server. It is empty for a host without disks.
+	Paths []HostPath `json:"paths,omitempty"`
 }
 
 // AddHost gives the initiator of a host.

@@ -136,6 +136,7 @@ type Report struct {
 
 	RefusedLogins []RefusedLogin `json:"refused_logins,omitempty"`
 	Conditions    *Conditions    `json:"conditions,omitempty"` // nil from an older release
+	Logins        *Logins        `json:"logins,omitempty"`     // nil from an older release
 	Resources     *Resources     `json:"resources,omitempty"`  // nil from an older release, and while a disk hangs
 }
 

@@ -39,6 +39,8 @@ type ClusterSurvival struct {
 	Zones         []string `json:"zones,omitempty"`          // any one of these may fail; "" is the nodes without a zone
 	CriticalZones []string `json:"critical_zones,omitempty"` // the other zones
 	Text          string   `json:"text"`
+	// HostsAtRisk lists the hosts that have too few paths for the failures above. Text names them too.
+	HostsAtRisk []HostAtRisk `json:"hosts_at_risk,omitempty"`
 }
 
 // MoveVolume implements PlacementService.

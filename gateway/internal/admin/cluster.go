@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/member"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/network"
@@ -31,12 +32,31 @@ func (a *Service) inCluster() error {
 }
 
 // Cluster implements api.Service.
-func (a *Service) Cluster(context.Context) (api.Cluster, error) {
+func (a *Service) Cluster(ctx context.Context) (api.Cluster, error) {
+	out, state := a.clusterWithoutHosts(), a.opt.Catalog.State()
+	if !out.Member || len(state.Targets) == 0 {
+		return out, nil
+	}
+	var logins map[string]*api.Logins
+	if out.Error == "" { // without quorum, this node's view of the others means nothing
+		sessions, _ := a.ClusterSessions(ctx) // it lists the nodes that do not answer
+		logins = paths.FromGathered(out.Nodes, sessions)
+	}
+	view := paths.New(&state, out.Nodes, logins)
+	for i := range out.Nodes {
+		view.DescribeNode(&out.Nodes[i])
+	}
+	view.Qualify(out.Survives)
+	return out, nil
+}
+
+// clusterWithoutHosts asks no other node.
+func (a *Service) clusterWithoutHosts() api.Cluster {
 	out := a.members()
 	if out.Member && out.Error == "" {
 		out.Survives = describeSurvival(a.opt.Member.Raft.Survival(), a.opt.NodeName)
 	}
-	return out, nil
+	return out
 }
 
 func (a *Service) members() api.Cluster {

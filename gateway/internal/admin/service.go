@@ -129,7 +129,7 @@ func New(o Options) (*Service, *Parts) {
 	})
 	p.Report.Init(report.Options{
 		Node: o.Node, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,
-		Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.Cluster, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
+		Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.clusterWithoutHosts, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
 	})
 	return a, p
 }

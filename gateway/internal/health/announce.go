@@ -18,14 +18,14 @@ const (
 	// hold is how long a problem must be present, or absent, before that is announced. Failovers and
 	// single failed requests end sooner. Lost writes are announced at once.
 	hold = 10 * time.Second
-	// maxNamed bounds the volumes that a record and a message name.
+	// maxNamed bounds the volumes and the hosts that a record and a message name.
 	maxNamed = 20
 )
 
 // openRecord is a problem that has been open for hold. It stays until the webhook knows its end, so
 // a notification survives restarts, a change of coordinator and an outage of the receiver.
 type openRecord struct {
-	Problem api.Problem `json:"problem"` // without the detail, and with at most maxNamed volumes
+	Problem api.Problem `json:"problem"` // without the detail, and with at most maxNamed volumes and hosts
 	Volumes int         `json:"volumes"`
 	Closed  *time.Time  `json:"closed,omitempty"`
 	Sent    string      `json:"sent,omitempty"`    // the revision that the webhook knows as open
@@ -96,10 +96,12 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		if p.Code == api.ProblemWebhookFailing { // it would arrive only when it is over
 			continue
 		}
+		p.Hosts = p.Hosts[:min(len(p.Hosts), maxNamed)]
 		r, named := records[p.ID], p.Volumes[:min(len(p.Volumes), maxNamed)]
 		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) {
 			// undecided needs to know where a problem has spread. That sends no message.
-			if !refresh || includes(r.Problem.Nodes, p.Nodes) && includes(r.Problem.Volumes, named) {
+			known := includes(r.Problem.Nodes, p.Nodes) && includes(r.Problem.Volumes, named) && slices.Equal(r.Problem.Hosts, p.Hosts)
+			if !refresh || known {
 				continue
 			}
 		} else if !held(&p) {

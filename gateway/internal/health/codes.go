@@ -46,7 +46,9 @@ var Kinds = []Kind{
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},
 	{api.ProblemLocalBucket, api.SeverityNotice, "Bucket is on the node", api.ActionDismiss},
 	{api.ProblemWeakPolicy, api.SeverityNotice, "Weak policy", api.ActionDismiss},
+	{api.ProblemHostDisconnected, api.SeverityNotice, "Host not connected", api.ActionDismiss},
 	{api.ProblemSinglePath, api.SeverityNotice, "Host has one path", api.ActionDismiss},
+	{api.ProblemPathMissing, api.SeverityNotice, "Host lacks a path", api.ActionDismiss},
 	{api.ProblemPurgeWithheld, api.SeverityNotice, "Mirror keeps a purged volume", api.ActionDismiss},
 	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},
 }

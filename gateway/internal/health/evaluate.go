@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -41,6 +42,7 @@ type Input struct {
 	Limits     []rules.Limit
 	Conditions map[string]*api.Conditions // by node ID; nil if the node has reported none
 	Tokens     []api.Validity             // those that expire
+	Paths      *paths.View                // nil if the sessions are unknown
 	Demo       bool
 	Budget     Budget
 	// WebhookError says why a message is undelivered. Judge sets it.
@@ -49,7 +51,8 @@ type Input struct {
 	Stored []api.Fault
 
 	established map[string]bool // by UUID; see Monitor.noteEstablished
-	overBudget  bool            // that problem is open
+	pathHistory pathHistory
+	overBudget  bool // that problem is open
 }
 
 // Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a

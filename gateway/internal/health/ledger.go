@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -120,7 +121,19 @@ func (l *Ledger) Dismiss(ctx context.Context, id string, volumes []string) error
 	return l.update(ctx, func(records map[string]string) { records[dismissedPrefix+id] = encode(append([]string{}, volumes...)) })
 }
 
-// Restore undoes Dismiss.
+// DismissHosts adds hosts to those for which a notice is dismissed.
+func (l *Ledger) DismissHosts(ctx context.Context, id string, hosts []string) error {
+	return l.update(ctx, func(records map[string]string) {
+		all := append([]string{}, hosts...)
+		if earlier := decode[[]string](records[dismissedPrefix+id]); earlier != nil {
+			all = append(all, *earlier...)
+		}
+		slices.Sort(all)
+		records[dismissedPrefix+id] = encode(slices.Compact(all))
+	})
+}
+
+// Restore undoes Dismiss and DismissHosts.
 func (l *Ledger) Restore(ctx context.Context, id string) error {
 	return l.update(ctx, func(records map[string]string) { delete(records, dismissedPrefix+id) })
 }

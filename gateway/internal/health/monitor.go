@@ -80,6 +80,7 @@ func New(o Options) *Monitor {
 func (m *Monitor) Judge(in Input) {
 	reassess(in)
 	in.established = m.noteEstablished(&in)
+	in.pathHistory = m.pathHistory()
 	in.overBudget = m.IsOpen(string(api.ProblemOverBudget))
 	in.WebhookError, in.Stored = m.webhookError(), m.opt.Ledger.Faults()
 	o, problems := in.Overview, Evaluate(in)
@@ -111,6 +112,9 @@ func (m *Monitor) Judge(in Input) {
 				_, found := slices.BinarySearch(*dismissed, ids[name])
 				return !found
 			})
+			if len(*dismissed) > 0 && !includes(*dismissed, p.Hosts) { // older releases dismiss for all hosts
+				p.Dismissed = false
+			}
 		}
 	}
 	m.seen = seen
@@ -227,8 +231,8 @@ func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Ove
 			loss := decode[api.LostWrites](value)
 			return exists[key] || loss != nil && o.Time.Sub(loss.Last) < forgetAfter
 		case dismissedPrefix:
-			// single_path closes whenever its hosts log in again.
-			return exists[key] || m.opened(id) != nil || id == string(api.ProblemSinglePath)
+			// A problem of hosts closes whenever they log in or out.
+			return exists[key] || m.opened(id) != nil || id == string(api.ProblemSinglePath) || id == string(api.ProblemPathMissing)
 		case silencePrefix:
 			return inForce(decode[api.Silence](value), o.Time)
 		case nodePrefix:

@@ -30,7 +30,7 @@ func (m *Monitor) undecided(in *Input, found []api.Problem) (kept []api.Problem)
 			return slices.Contains(p.Volumes, s.Name) && ownerCannotTell(in, &s, p)
 		}
 		unpriced := p.Code == api.ProblemOverBudget && in.Budget.undecided()
-		if unpriced || slices.ContainsFunc(in.Overview.Nodes, byNode) || slices.ContainsFunc(in.Overview.Volumes, byOwner) {
+		if unpriced || pathsCannotTell(in, p, found) || slices.ContainsFunc(in.Overview.Nodes, byNode) || slices.ContainsFunc(in.Overview.Volumes, byOwner) {
 			p.Dismissed = false // Judge decides
 			kept = append(kept, *p)
 		}
@@ -50,8 +50,6 @@ func nodeCannotTell(in *Input, n *api.NodeOverview, p *api.Problem) bool {
 	case api.ProblemBucketUnsafe, api.ProblemBucketsDiffer, api.ProblemCredentialExpiring, api.ProblemJournalFilling,
 		api.ProblemKeyMissing, api.ProblemNodeImpaired, api.ProblemSettingsDiffer:
 		return named && (silent || undecided)
-	case api.ProblemSinglePath: // a host needs time to log in again, and then has its own grace
-		return !n.Witness && (silent || n.Status.Started.After(p.Since) && in.Overview.Time.Sub(n.Status.Started).Abs() < 2*pathGrace)
 	case api.ProblemStandbyBehind: // a node that is down keeps its share of the followed volumes
 		return undecided || named && silent && len(p.Nodes) == 1
 	}

@@ -15,7 +15,7 @@ const selfEvident = `bucket_unreachable contract_unmet local_bucket no_quorum no
 func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 	covered := strings.Fields(selfEvident)
 	for ids, blind := range map[string]func(in *Input, s *api.VolumeSummary, id string){
-		"bucket_unsafe buckets_differ credential_expiring journal_filling key_missing node_impaired settings_differ single_path standby_behind": func(in *Input, _ *api.VolumeSummary, _ string) {
+		"bucket_unsafe buckets_differ credential_expiring journal_filling key_missing node_impaired settings_differ standby_behind": func(in *Input, _ *api.VolumeSummary, _ string) {
 			in.Overview.Nodes[1].Status, in.Overview.Nodes[1].Reachable = nil, false
 		},
 		"bucket_unsafe purge_withheld schedule_failing site_taken_over standby_not_ready volume_not_served:handover": func(in *Input, _ *api.VolumeSummary, id string) {
@@ -30,8 +30,8 @@ func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 		"over_budget":            func(in *Input, _ *api.VolumeSummary, _ string) { in.Budget.Amount = 1 },
 		"bucket_damaged:history": func(in *Input, s *api.VolumeSummary, _ string) { s.BucketDownSince = &in.Overview.Time },
 		"uploads_behind:failing": func(_ *Input, s *api.VolumeSummary, _ string) { s.UploadWaitSeconds = 15 },
-		"single_path": func(in *Input, _ *api.VolumeSummary, _ string) {
-			in.Overview.Nodes[2].Status.Started = in.Overview.Time
+		"host_disconnected path_missing single_path": func(in *Input, _ *api.VolumeSummary, _ string) {
+			setPaths(in, map[string]string{"db1": "a"}, "c")
 		},
 	} {
 		for id := range strings.FieldsSeq(ids) {

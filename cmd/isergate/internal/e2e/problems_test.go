@@ -89,6 +89,17 @@ func (s scene) cluster() []*gatewayProcess {
 	return append([]*gatewayProcess{owner}, slices.DeleteFunc(c.all, func(g *gatewayProcess) bool { return g == owner })...)
 }
 
+// logIn gives one host a session with each of the nodes.
+func (s scene) logIn(nodes ...*gatewayProcess) {
+	for _, g := range nodes {
+		_, logOut, err := g.dial(s.Context(), 0)
+		if err != nil {
+			s.Fatal(err)
+		}
+		s.Cleanup(logOut)
+	}
+}
+
 // throttle lets almost nothing reach the bucket, and returns what lifts the limit.
 func throttle(g *gatewayProcess) (lift func()) {
 	unlimited := fileText(g.t, g.dir+"/isergate.yaml")
@@ -445,15 +456,19 @@ var problemCases = []struct {
 	}},
 	{code: api.ProblemSinglePath, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()
-		logIn := func(g *gatewayProcess) {
-			_, logOut, err := g.dial(s.Context(), 0)
-			if err != nil {
-				s.Fatal(err)
-			}
-			s.Cleanup(logOut)
-		}
-		logIn(nodes[0])
-		return nodes[0], func() { logIn(nodes[1]) }
+		s.logIn(nodes[0])
+		return nodes[0], func() { s.logIn(nodes[1], nodes[2]) }
+	}},
+	{code: api.ProblemPathMissing, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		nodes := s.cluster()
+		s.logIn(nodes[0], nodes[1])
+		return nodes[0], func() { s.logIn(nodes[2]) }
+	}},
+	{code: api.ProblemHostDisconnected, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		g.run("host", "add", "db1", "iqn.2026-11.com.example:db1")
+		g.run("volume", "attach", "crash", "db1")
+		return g, func() { g.run("volume", "detach", "crash", "db1") }
 	}},
 	{code: api.ProblemWebhookFailing, cause: func(s scene) (*gatewayProcess, func()) {
 		s.hook.refusing.Store(true)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -15,14 +16,14 @@ import (
 // Hosts implements api.HostService.
 func (a *Service) Hosts(ctx context.Context) ([]api.Host, error) {
 	state := a.opt.Catalog.State()
-	disks, sessions := attachedDisks(&state), a.sessionsByInitiator(ctx)
+	disks, describe := attachedDisks(&state), a.hostDescriber(ctx, &state)
 	named, unnamed := []api.Host{}, []api.Host(nil)
 	for _, h := range state.Hosts {
-		named = append(named, api.Host{Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks[h.Initiator]...), Sessions: sessions[h.Initiator]})
+		named = append(named, describe(h, disks[h.Initiator]))
 	}
 	for initiator, volumes := range disks {
 		if state.HostName(initiator) == "" {
-			unnamed = append(unnamed, api.Host{Initiator: initiator, Volumes: volumes, Sessions: sessions[initiator]})
+			unnamed = append(unnamed, describe(catalog.Host{Initiator: initiator}, volumes))
 		}
 	}
 	byName := func(x, y api.Host) int {
@@ -48,7 +49,8 @@ func attachedDisks(s *catalog.State) map[string][]string {
 	return disks
 }
 
-func (a *Service) sessionsByInitiator(ctx context.Context) map[string]int {
+// hostDescriber asks all nodes for their sessions once, and returns a function that describes a host.
+func (a *Service) hostDescriber(ctx context.Context, state *catalog.State) func(catalog.Host, []string) api.Host {
 	all, _ := a.opt.ClusterSessions(ctx) // an unreachable node is left out
 	counts := map[string]int{}
 	for _, s := range all.Items {
@@ -56,7 +58,13 @@ func (a *Service) sessionsByInitiator(ctx context.Context) map[string]int {
 			counts[s.Initiator]++
 		}
 	}
-	return counts
+	nodes := a.opt.Fleet.Nodes(ctx)
+	hostPaths := paths.New(state, nodes, paths.FromGathered(nodes, all)).HostPaths()
+	return func(h catalog.Host, disks []string) api.Host {
+		return api.Host{
+			Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks...), Sessions: counts[h.Initiator], Paths: hostPaths[h.Initiator],
+		}
+	}
 }
 
 // AddHost implements api.HostService.
@@ -69,8 +77,7 @@ func (a *Service) AddHost(ctx context.Context, name string, r api.AddHost) (api.
 	if err != nil {
 		return api.Host{}, err
 	}
-	volumes := append([]string{}, attachedDisks(&state)[h.Initiator]...)
-	return api.Host{Name: h.Name, Initiator: h.Initiator, Volumes: volumes, Sessions: a.sessionsByInitiator(ctx)[h.Initiator]}, nil
+	return a.hostDescriber(ctx, &state)(h, attachedDisks(&state)[h.Initiator]), nil
 }
 
 // RemoveHost implements api.HostService. It refuses a host with attachments, because its removal

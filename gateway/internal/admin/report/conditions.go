@@ -9,11 +9,11 @@ import (
 	"github.com/isergate/isergate/gateway/internal/scrape"
 )
 
-func (a *Service) conditions() *api.Conditions {
+func (a *Service) conditions(sessions []api.Session) *api.Conditions {
 	c := &api.Conditions{Certificates: a.opt.Health.Certificates(), Hosts: map[string]time.Time{}, Undecided: a.undecided(), Settings: a.opt.Health.Settings()}
 	c.Reach = a.opt.Buckets.Reach()
 	c.Faults = slices.Concat(a.eventFaults(), a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults(), a.opt.Frontend.Faults())
-	for _, s := range a.opt.Frontend.Sessions() {
+	for _, s := range sessions {
 		if since, known := c.Hosts[s.Initiator]; !s.Discovery && (!known || s.Started.Before(since)) {
 			c.Hosts[s.Initiator] = s.Started
 		}

@@ -13,13 +13,14 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/scrape"
 	"github.com/isergate/isergate/gateway/units"
 )
 
 // judge completes an overview with its problems, and marks the volumes without a schedule.
-func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume, conditions map[string]*api.Conditions) {
+func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume, conditions map[string]*api.Conditions, hosts *paths.View) {
 	state := a.opt.Catalog.State()
 	schedules := make(map[string][]string, len(state.Schedules))
 	names := make(map[string]string, len(volumes))
@@ -41,7 +42,7 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 	}
 	a.opt.Health.Judge(health.Input{
 		Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo,
-		Conditions: conditions, Tokens: expiringTokens(&state), Budget: a.budget(),
+		Conditions: conditions, Tokens: expiringTokens(&state), Budget: a.budget(), Paths: hosts,
 	})
 }
 
@@ -51,18 +52,19 @@ func (a *Service) Health(ctx context.Context) (api.Health, error) {
 	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences, Reach: o.Reach}, ctx.Err()
 }
 
-// actOn finds an open problem that allows an action, and the UUIDs of its volumes by name.
-func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[string]string, err error) {
+// actOn finds an open problem that allows an action. It returns the UUIDs of its volumes by name,
+// and its hosts.
+func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[string]string, hosts []string, err error) {
 	if err := a.opt.Fleet.Ready(); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	o := a.BuildOverview(ctx)
 	i := slices.IndexFunc(o.Problems, func(p api.Problem) bool { return p.ID == id })
 	switch {
 	case i < 0:
-		return nil, rules.NotFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
+		return nil, nil, rules.NotFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
 	case o.Problems[i].Action != action:
-		return nil, rules.Conflict("cannot %s problem %s: only lost writes and suspended purges are acknowledged and only notices dismissed; any other problem closes with its cause", action, id)
+		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes and suspended purges are acknowledged and only notices dismissed; any other problem closes with its cause", action, id)
 	}
 	volumes = map[string]string{}
 	for _, v := range o.Volumes {
@@ -70,7 +72,7 @@ func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[str
 			volumes[v.Name] = v.UUID
 		}
 	}
-	return volumes, nil
+	return volumes, o.Problems[i].Hosts, nil
 }
 
 // changeLedger bounds a change, and lets the next overview show it.
@@ -86,7 +88,7 @@ func (a *Service) changeLedger(ctx context.Context, change func(context.Context)
 
 // AcknowledgeProblem implements api.HealthService.
 func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.AcknowledgeProblem) error {
-	affected, err := a.actOn(ctx, id, api.ActionAcknowledge)
+	affected, _, err := a.actOn(ctx, id, api.ActionAcknowledge)
 	if err != nil {
 		return err
 	}
@@ -132,18 +134,21 @@ func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.Ackno
 
 // DismissProblem implements api.HealthService.
 func (a *Service) DismissProblem(ctx context.Context, id string) error {
-	volumes, err := a.actOn(ctx, id, api.ActionDismiss)
+	volumes, hosts, err := a.actOn(ctx, id, api.ActionDismiss)
 	if err != nil {
 		return err
 	}
 	return a.changeLedger(ctx, func(ctx context.Context) error {
+		if len(hosts) > 0 {
+			return a.opt.Ledger.DismissHosts(ctx, id, hosts)
+		}
 		return a.opt.Ledger.Dismiss(ctx, id, slices.Sorted(maps.Values(volumes)))
 	})
 }
 
 // RestoreProblem implements api.HealthService.
 func (a *Service) RestoreProblem(ctx context.Context, id string) error {
-	if _, err := a.actOn(ctx, id, api.ActionDismiss); err != nil {
+	if _, _, err := a.actOn(ctx, id, api.ActionDismiss); err != nil {
 		return err
 	}
 	return a.changeLedger(ctx, func(ctx context.Context) error { return a.opt.Ledger.Restore(ctx, id) })
@@ -189,6 +194,8 @@ func combineBuckets(nodes []api.NodeOverview) []api.BucketUse {
 var (
 	descProblems       = desc("problems", "Open problems of the cluster as this node sees them, without dismissed notices.", "code", "severity")
 	descProblemVolumes = desc("problem_volumes", "Volumes that the open problems of a code affect.", "code")
+	descProblemHosts   = desc("problem_hosts", "Hosts that the open problems of a code affect.", "code")
+	descDependent      = desc("dependent_hosts", "Hosts that would lose disks if this cluster node stopped now.")
 	descSurvives       = desc("volume_survives_node_failures", "Node failures that a volume's flushed writes survive now; +Inf if they are in the bucket.", "volume")
 	descContact        = desc("bucket_last_contact_timestamp_seconds", "When a bucket last answered any node; absent if it has not yet.", "bucket")
 )
@@ -199,12 +206,14 @@ func (a collector) collectHealth(out *scrape.Sink) {
 	o, _ := a.Overview(context.Background()) // it never fails
 	for _, kind := range health.Kinds {
 		open, volumes := map[api.Severity]int{kind.Severity: 0}, map[string]bool{}
+		hosts := 0
 		if kind.Severity != api.SeverityNotice {
 			open[api.SeverityCritical], open[api.SeverityWarning] = 0, 0
 		}
 		for _, p := range o.Problems {
 			if p.Code == kind.Code && !p.Dismissed {
 				open[p.Severity]++
+				hosts += len(p.Hosts)
 				for _, name := range p.Volumes {
 					volumes[name] = true
 				}
@@ -214,6 +223,14 @@ func (a collector) collectHealth(out *scrape.Sink) {
 			out.Gauge(descProblems, float64(count), string(kind.Code), string(severity))
 		}
 		out.Gauge(descProblemVolumes, float64(len(volumes)), string(kind.Code))
+		if health.OfHosts(kind.Code) {
+			out.Gauge(descProblemHosts, float64(hosts), string(kind.Code))
+		}
+	}
+	for _, n := range o.Nodes {
+		if n.Self {
+			out.Gauge(descDependent, float64(len(n.CutsOff)))
+		}
 	}
 	for _, b := range o.Buckets {
 		if b.LastContact != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/internal/fair"
 )
 
@@ -38,14 +39,14 @@ func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
 // BuildOverview asks all nodes, without the cache of Overview.
 func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	incomplete := a.opt.Fleet.Ready() != nil
-	cluster, _ := a.opt.Cluster(ctx) // neither call fails
-	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx)
+	cluster := a.opt.Cluster()
+	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx) // it never fails
 	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Survives: cluster.Survives, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []fleet.Answer[[]api.Event]
 	var refusals []fleet.Answer[[]api.RefusedLogin]
-	conditions := map[string]*api.Conditions{}
+	conditions, logins := map[string]*api.Conditions{}, map[string]*api.Logins{}
 	reported := make(map[[2]string]*api.VolumeSummary, len(volumes))
-	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, a.report(volumes), peerReport) {
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, a.report(volumes), peerReportWithLogins) {
 		if x.Node.State == "draining" {
 			out.Operations = append(out.Operations, nodeDrain(x.Node, len(volumes)))
 		}
@@ -55,6 +56,9 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 		}
 		r := x.Value
 		conditions[x.Node.ID] = r.Conditions
+		if r.Status.Cluster == "" { // a node without quorum serves no host
+			logins[x.Node.ID] = r.Logins
+		}
 		if r.Conditions != nil && out.Reach == nil {
 			out.Reach = r.Conditions.Reach
 		}
@@ -81,8 +85,37 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
 	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
-	a.judge(&out, cluster, volumes, conditions)
+	a.judge(&out, cluster, volumes, conditions, a.addPaths(&out, logins))
 	return out
+}
+
+// addPaths adds to an overview which hosts depend on which nodes.
+func (a *Service) addPaths(o *api.Overview, logins map[string]*api.Logins) *paths.View {
+	nodes := make([]api.ClusterNode, len(o.Nodes))
+	for i := range o.Nodes {
+		nodes[i] = o.Nodes[i].ClusterNode
+	}
+	state := a.opt.Catalog.State()
+	view := paths.New(&state, nodes, logins)
+	if o.Member && len(state.Targets) > 0 {
+		for i := range o.Nodes {
+			view.DescribeNode(&o.Nodes[i].ClusterNode)
+		}
+		view.Qualify(o.Survives)
+	}
+	return view
+}
+
+// peerReportWithLogins completes the report of an older release from its list of sessions.
+func peerReportWithLogins(c fleet.Node, ctx context.Context) (api.Report, error) {
+	r, err := peerReport(c, ctx)
+	if err != nil || r.Logins != nil {
+		return r, err
+	}
+	if sessions, err := c.Sessions(ctx); err == nil { // otherwise its paths stay unknown
+		r.Logins = paths.FromSessions(time.Now(), r.Status.Started, sessions)
+	}
+	return r, nil
 }
 
 // peerReport builds the report of a node of the first release from the routes that it has.
@@ -107,7 +140,10 @@ func (a *Service) Report(ctx context.Context) (api.Report, error) {
 
 func (a *Service) report(volumes []api.Volume) api.Report {
 	r := api.Report{Status: a.status(volumes), Capacity: new(a.capacity(volumes)), RefusedLogins: a.opt.Frontend.RefusedLogins()}
-	r.Conditions, r.Resources = a.conditions(), a.Machine.Latest()
+	sessions := a.opt.Frontend.Sessions()
+	r.Conditions, r.Resources = a.conditions(sessions), a.Machine.Latest()
+	serving := r.Status.State == api.Serving && r.Status.Cluster == ""
+	r.Logins = a.logins.Observe(time.Now(), serving, sessions, new(a.opt.Catalog.State()))
 	for i := range r.Status.Buckets {
 		r.Status.Buckets[i].Volumes = []string{}
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/snapshot"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -38,7 +39,7 @@ type Options struct {
 	Mirrors     *mirrors.Service
 	Ledger      *health.Ledger
 	Scheduler   *snapshot.Scheduler
-	Cluster     func(context.Context) (api.Cluster, error)
+	Cluster     func() api.Cluster // without the paths of hosts
 	VolumeVerbs interface {
 		Volumes(context.Context) ([]api.Volume, error)
 		ScopeCapacity(scope api.Scope) api.Capacity
@@ -59,6 +60,7 @@ type Service struct {
 	overview overviewCache
 	charts   *charts.Store
 	costs    costState
+	logins   paths.Tracker
 
 	chartsStored atomic.Bool // since the start
 }

@@ -555,6 +555,24 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#node_slow
       - {alertname: IsergateNodeSlow, eval_time: 40m, exp_alerts: []}
 
+  - name: HostPathMissing
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="path_missing",severity="notice"}
+        values: 0x9 1x29 0x90
+      - series: isergate_problems{job="isergate",instance="a",code="host_disconnected",severity="notice"}
+        values: 1x130
+    alert_rule_test:
+      - {alertname: IsergateHostPathMissing, eval_time: 24m, exp_alerts: []}
+      - alertname: IsergateHostPathMissing
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: path_missing}
+            exp_annotations:
+              summary: A host lacks a path to isergate
+              runbook: /usr/share/doc/isergate/runbook.md#path_missing
+      - {alertname: IsergateHostPathMissing, eval_time: 40m, exp_alerts: []}
+
   - name: BucketsDiffer
     interval: 1m
     input_series:

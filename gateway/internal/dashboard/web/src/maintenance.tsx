@@ -3,10 +3,22 @@ import { useContext } from "preact/hooks";
 import { call, url } from "./api";
 import { Action, Field, type Values } from "./form";
 import { sentence, timestamp } from "./format";
+import { hostNames } from "./paths";
 import type { NodeOverview } from "./types";
-import { Stale, type Tone } from "./ui";
+import { Notice, Site, Stale, type Tone } from "./ui";
 
 const path = (n: NodeOverview) => url`v1/cluster/nodes/${n.id}/maintenance`;
+
+/** Names the hosts that stopping or removing a node would cut off. It stays current in a dialog. */
+export function DependentHosts({ node }: { node: NodeOverview }) {
+  const hosts = useContext(Site)?.nodes.find((n) => n.id === node.id)?.cuts_off;
+  return hosts?.length ? (
+    <Notice>
+      Stopping {node.name} would cut off {hostNames(hosts)}. First add a path through another node: see{" "}
+      <a href="#/hosts">Hosts</a>.
+    </Notice>
+  ) : null;
+}
 
 export function StartMaintenance({ node: n }: { node: NodeOverview }) {
   const label = n.maintenance_until ? "Extend" : "Start maintenance";
@@ -17,6 +29,7 @@ export function StartMaintenance({ node: n }: { node: NodeOverview }) {
         Other nodes take over its volumes, and I/O pauses briefly as each one moves. This page then shows when
         you can stop {n.name}. It keeps its copies, which catch up when it returns.
       </p>
+      <DependentHosts node={n} />
       <Field
         label="Hours from now"
         name="hours"

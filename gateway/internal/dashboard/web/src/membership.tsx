@@ -5,6 +5,7 @@ import { nodeName } from "./fleet";
 import { Action, Field, Select, type Progress, type Values } from "./form";
 import { count, timestamp } from "./format";
 import { JoinFields, joinInstructions } from "./joining";
+import { DependentHosts } from "./maintenance";
 import type { ClusterNode, NodeOverview, Overview } from "./types";
 import { Notice, ShownOnce } from "./ui";
 
@@ -112,6 +113,7 @@ export function DrainNode(props: Props) {
     <Action label="Drain" title={`Drain ${name}`} submit={() => setState(node, "draining")}>
       <p>The node hands its volumes to other nodes. I/O pauses briefly as each one moves.</p>
       <FewerCopies {...props} />
+      <DependentHosts node={node} />
     </Action>
   );
 }
@@ -141,6 +143,7 @@ export function RemoveNode(props: Props) {
         <Notice>This node serves the dashboard that you are using. Open another node's afterwards.</Notice>
       )}
       <FewerCopies {...props} />
+      <DependentHosts node={node} />
     </Action>
   );
 }

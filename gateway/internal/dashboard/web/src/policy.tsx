@@ -5,6 +5,7 @@ import { levelsOf, presetOf, presets } from "./durability";
 import { policyOf } from "./fleet";
 import { Action, Choice, Field, Select, SizeField, sizeOf, type Values } from "./form";
 import { bytes, count, duration, sentence, timestamp } from "./format";
+import { hostNames, hostsAtRisk } from "./paths";
 import type { Overview, Policy, Volume } from "./types";
 import { Badge, Card, Details, Facts, Stale, Usage } from "./ui";
 
@@ -116,6 +117,7 @@ function ChangeDurability({ volume: v, overview: o }: Props) {
 export function Durability({ volume: v, overview: o }: Props) {
   const preset = presetOf(v.policy, o.member);
   const survives = useContext(Stale) ? undefined : o.volumes.find((s) => s.uuid === v.uuid)?.survives?.text;
+  const atRisk = hostsAtRisk(o, v);
   return (
     <Card title="Durability" actions={!v.trash && <ChangeDurability volume={v} overview={o} />}>
       <Facts
@@ -134,7 +136,7 @@ export function Durability({ volume: v, overview: o }: Props) {
             survives === "none"
               ? "A node failure would stop it or lose recent writes"
               : survives
-                ? `Survives ${survives}`
+                ? `Survives ${survives}${atRisk.length ? `; too few paths at ${hostNames(atRisk)}` : ""}`
                 : "Unknown",
           "To upload": <Usage used={v.dirty_bytes} total={v.dirty_budget_bytes} warn={v.writers_slowed} />,
           "Recovery point": v.recovery_point && (

@@ -13,6 +13,7 @@ import {
   unknownLosses,
   volumeKeys,
 } from "../src/fleet";
+import { connection } from "../src/paths";
 import { hostOf, joinCommands } from "../src/shell";
 import type { Overview, Standby, VolumeSummary } from "../src/types";
 
@@ -166,4 +167,22 @@ test("a shell takes each name in the commands of a join as one word", () => {
   assert.deepEqual(words, ["me@gw 1", "init", "--join", "-", "--replace", name, "--address", "", ""]);
   assert.throws(() => joinCommands("-v", []), /invalid SSH login/);
   assert.deepEqual(["10.0.0.1:3262", "[fd00::1]:3262"].map(hostOf), ["10.0.0.1", "fd00::1"]);
+});
+
+test("a host is green only with every path", () => {
+  const status = (...states: string[]) =>
+    connection({
+      initiator: "iqn",
+      volumes: ["v"],
+      sessions: states.filter((s) => s === "up").length,
+      paths: states.map((state, i) => ({ node: String(i), node_name: `gw${i}`, state })),
+    });
+  assert.deepEqual(status("up", "up"), { tone: "ok", title: "Connected, 2 paths" });
+  assert.deepEqual(status("up", "missing", "node down"), {
+    tone: "warning",
+    title: "1 of 3 paths",
+    detail: "No session with gw1; gw2 down",
+  });
+  assert.equal(status("up", "node down").tone, "info");
+  assert.equal(status("missing", "missing").title, "Not connected");
 });

@@ -3,10 +3,11 @@ import { RefusedLogins } from "../access";
 import { call, url } from "../api";
 import { ConnectHost, InitiatorField } from "../attach";
 import { Action, Field, mayChange, type Values } from "../form";
-import { count, number } from "../format";
+import { number } from "../format";
 import { usePoll } from "../live";
+import { connection } from "../paths";
 import type { Host, Overview } from "../types";
-import { Badge, Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
+import { Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
 
 const listedVolumes = 3;
 
@@ -49,6 +50,16 @@ const HostActions = ({ host: h }: { host: Host }) => (
     )}
   </div>
 );
+
+function Connection({ host }: { host: Host }) {
+  const { tone, title, detail } = connection(host);
+  return (
+    <>
+      <Status tone={tone} title={title} />
+      {detail && <small>{detail}</small>}
+    </>
+  );
+}
 
 function Disks({ host: h }: { host: Host }) {
   const disks = h.volumes;
@@ -97,12 +108,7 @@ export function HostsPage({ overview }: { overview: Overview }) {
                       <small>{h.initiator}</small>
                     </>
                   ),
-                  Status: (h) =>
-                    h.sessions ? (
-                      <Status tone="ok" title={`Connected, ${count(h.sessions, "session")}`} />
-                    ) : (
-                      <Badge>Not connected</Badge>
-                    ),
+                  Status: (h) => <Connection host={h} />,
                   Volumes: (h) => <Disks host={h} />,
                   Actions: mayChange() && ((h) => <HostActions host={h} />),
                 }}

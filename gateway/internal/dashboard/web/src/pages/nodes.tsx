@@ -6,6 +6,7 @@ import { isAdmin, mayChange } from "../form";
 import { bytes, compact, count, duration, number, percent, sentence, timestamp, words } from "../format";
 import { Maintenance, StartMaintenance } from "../maintenance";
 import { AddNode, DrainNode, EnterCluster, RemoveNode } from "../membership";
+import { hostNames } from "../paths";
 import { ReplaceNode } from "../replacement";
 import type { NodeOverview, Overview, Resources } from "../types";
 import { Badge, Card, Details, Facts, Heading, Meter, Status, Usage, type Tone } from "../ui";
@@ -87,6 +88,7 @@ function NodeCard(props: Props) {
             n.status &&
             `${compact(sum(owned, (v) => iops(v.load)))} IOPS, ${bytes(sum(owned, (v) => throughput(v.load)))}/s`,
           Sessions: n.status?.sessions,
+          "Only path of": n.cuts_off && hostNames(n.cuts_off),
           "Write cache": n.capacity && (
             <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />
           ),
