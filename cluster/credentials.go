@@ -40,7 +40,7 @@ func issue(a *meta.Authority, secret identity.Secret, name string, key crypto.Pu
 	if err != nil {
 		return nil, err
 	}
-	return issuer.Issue(name, key, time.Now())
+	return issuer.IssueLasting(name, key)
 }
 
 // RotateAuthority makes a new authority for the nodes' certificates. All nodes change over by themselves, when each of them knows the new one; then the
@@ -218,7 +218,7 @@ func credentials(o *Options, id *identity.Identity) (*identity.Credentials, erro
 }
 
 // prepareCertificate renews the certificate, if due, before the node first contacts its peers.
-// Raft applies no log entry without quorum, and quorum needs a valid certificate, so the authority
+// Raft applies no log entry without quorum, and an older peer may refuse a dated certificate, so the authority
 // is read straight from the local log.
 func (m *Member) prepareCertificate() {
 	if m.opt.Operator != nil {
@@ -232,8 +232,8 @@ func (m *Member) prepareCertificate() {
 	}
 }
 
-// renewCertificate reissues this node's certificate when it is not valid now, when two thirds of
-// its lifetime have passed, or when a new authority has taken over.
+// renewCertificate reissues this node's certificate when a new authority has taken over, or if it
+// has the dates that releases up to 0.5.0 gave it. Peers of those releases check them.
 func (m *Member) renewCertificate(s *meta.State) error {
 	m.changing.Lock()
 	defer m.changing.Unlock()
@@ -253,18 +253,12 @@ func (m *Member) renewCertificate(s *meta.State) error {
 			}
 		}
 	}
-	now := time.Now()
-	valid := !now.Before(leaf.NotBefore) && now.Before(leaf.NotAfter)
-	switch {
-	case a == nil && !valid:
-		return fmt.Errorf("the node certificate is valid only from %s to %s, and the local log has no authority to reissue it: check the clock, or leave the cluster and join again",
-			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339))
-	case a == nil, valid && leaf.NotAfter.Sub(now) > identity.NodeValidity/3 && a.Fingerprint == current:
+	if a == nil || identity.Lasts(leaf) && a.Fingerprint == current {
 		return nil
 	}
 	if id.Chain, err = issue(a, id.Secret, id.Name, leaf.PublicKey); err != nil {
 		return err
 	}
-	m.opt.Logger.Info("node certificate reissued", "authority", a.Fingerprint, "was_valid", valid)
+	m.opt.Logger.Info("node certificate reissued", "authority", a.Fingerprint)
 	return m.adopt(&id)
 }

@@ -51,8 +51,8 @@ func TestInvalidCertificatesAreReissuedWithoutQuorum(t *testing.T) {
 				}
 				f.settled(f.nodes...)
 				for _, n := range f.nodes {
-					if left := time.Until(n.member.Status().CertificateExpiry); left < identity.NodeValidity/2 || left > identity.NodeValidity {
-						t.Errorf("the certificate of node %d expires in %v", n.n, left)
+					if expiry := n.member.Status().CertificateExpiry.UTC(); expiry.Year() != 9999 {
+						t.Errorf("the certificate of node %d expires on %v", n.n, expiry)
 					}
 				}
 			})

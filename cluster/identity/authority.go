@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// How long certificates are good. A node has a new one when a third is left.
+// The validity that NewAuthority and Issue give. Only nodes up to release 0.5.0 check it.
 const (
 	AuthorityValidity = 20 * 365 * 24 * time.Hour
 	NodeValidity      = 90 * 24 * time.Hour
@@ -48,7 +48,7 @@ func NewAuthority(now time.Time) (certificate, key []byte, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	template, err := template("isergate cluster", now, AuthorityValidity)
+	template, err := template("isergate cluster", now.Add(-clockSkew), now.Add(AuthorityValidity))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -61,12 +61,12 @@ func NewAuthority(now time.Time) (certificate, key []byte, err error) {
 	return certificate, key, nil
 }
 
-func template(name string, now time.Time, validity time.Duration) (*x509.Certificate, error) {
+func template(name string, from, until time.Time) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127))
 	if err != nil {
 		return nil, fmt.Errorf("identity: %w", err)
 	}
-	return &x509.Certificate{SerialNumber: serial.Add(serial, big.NewInt(1)), Subject: pkix.Name{CommonName: name}, NotBefore: now.Add(-clockSkew), NotAfter: now.Add(validity)}, nil
+	return &x509.Certificate{SerialNumber: serial.Add(serial, big.NewInt(1)), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: until}, nil
 }
 
 // LoadAuthority is the inverse of NewAuthority.
@@ -88,7 +88,17 @@ func LoadAuthority(certificate, key []byte) (*Authority, error) {
 
 // Issue returns a certificate for the holder of a key, with the authority's behind it. The name is the only one for which it is good.
 func (a *Authority) Issue(name string, key crypto.PublicKey, now time.Time) (chain [][]byte, err error) {
-	template, err := template(name, now, NodeValidity)
+	return a.issue(name, key, now.Add(-clockSkew), now.Add(NodeValidity))
+}
+
+// IssueLasting is Issue for a certificate that needs no renewal, and that older nodes accept whatever
+// the clocks show.
+func (a *Authority) IssueLasting(name string, key crypto.PublicKey) (chain [][]byte, err error) {
+	return a.issue(name, key, always, forever)
+}
+
+func (a *Authority) issue(name string, key crypto.PublicKey, from, until time.Time) (chain [][]byte, err error) {
+	template, err := template(name, from, until)
 	if err != nil {
 		return nil, err
 	}
@@ -108,25 +118,16 @@ func Fingerprint(der []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// anchor returns an authority's certificate without its dates. The authority is trusted
-// because it is pinned, and one created while the clock was wrong must not lock every node out.
-func anchor(c *x509.Certificate) *x509.Certificate {
-	undated := *c
-	undated.NotBefore, undated.NotAfter = time.Time{}, time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC)
-	return &undated
-}
-
 // Under returns nil if a chain of certificates is good and ends with the authority of that fingerprint.
+// It does not check dates.
 func Under(chain []*x509.Certificate, fingerprint string) error {
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
 	for _, c := range chain[1:] {
 		if Fingerprint(c.Raw) == fingerprint {
-			roots.AddCert(anchor(c))
-		} else {
-			between.AddCert(c)
+			roots.AddCert(undated(c))
 		}
 	}
-	if _, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between}); err != nil {
+	if _, err := verify(chain, x509.VerifyOptions{Roots: roots}); err != nil {
 		return fmt.Errorf("identity: the certificate was not issued by authority %.16s: %w", fingerprint, err)
 	}
 	return nil

@@ -3,6 +3,7 @@ package identity
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -26,23 +27,30 @@ func (f *Files) Load() (c *Credentials, name string, err error) {
 		return nil, "", fmt.Errorf("identity: %w", err)
 	}
 	c = &Credentials{Certificate: certificate, Roots: x509.NewCertPool()}
-	if !c.Roots.AppendCertsFromPEM(text) {
+	roots := 0
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if root, err := x509.ParseCertificate(block.Bytes); err == nil && block.Type == "CERTIFICATE" {
+			c.Roots.AddCert(undated(root))
+			roots++
+		}
+	}
+	if roots == 0 {
 		return nil, "", fmt.Errorf("identity: %s: no certificates", f.Authorities)
 	}
 	leaf := certificate.Leaf
 	if len(leaf.DNSNames) == 0 {
 		return nil, "", fmt.Errorf("identity: %s: the certificate has no DNS name to identify this node to its peers", f.Certificate)
 	}
-	between := x509.NewCertPool()
+	chain := []*x509.Certificate{leaf}
 	for _, der := range certificate.Certificate[1:] {
 		if x, err := x509.ParseCertificate(der); err == nil {
-			between.AddCert(x)
+			chain = append(chain, x)
 		}
 	}
 	var chains [][]*x509.Certificate
 	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth} { // nodes are both
 		var wrong error
-		chains, wrong = leaf.Verify(x509.VerifyOptions{Roots: c.Roots, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{usage}})
+		chains, wrong = verify(chain, x509.VerifyOptions{Roots: c.Roots, KeyUsages: []x509.ExtKeyUsage{usage}})
 		err = errors.Join(err, wrong)
 	}
 	if err != nil {

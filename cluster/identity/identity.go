@@ -99,7 +99,7 @@ func (id *Identity) Credentials() (*Credentials, error) {
 		if err != nil {
 			return nil, fmt.Errorf("identity: authority: %w", err)
 		}
-		c.Roots.AddCert(anchor(root))
+		c.Roots.AddCert(undated(root))
 	}
 	return c, nil
 }

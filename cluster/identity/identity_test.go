@@ -188,8 +188,8 @@ func TestUnder(t *testing.T) {
 		"issued by another":           {other, false},
 		"another, and it behind":      {append(other[:1:1], good[1]), false},
 		"without it":                  {good[:1], false},
-		"expired":                     {chain(a, time.Now().Add(-NodeValidity-clockSkew)), false},
-		"not good yet":                {chain(a, time.Now().Add(2*clockSkew)), false},
+		"expired":                     {chain(a, time.Now().Add(-NodeValidity-clockSkew)), true},
+		"not good yet":                {chain(a, time.Now().Add(2*clockSkew)), true},
 		"a node as authority":         {append(good[:1:1], good[0]), false},
 		"nothing but the authority":   {good[1:], false},
 		"it, and a stranger's before": {append(other[:2:2], good[1]), false},
@@ -229,15 +229,49 @@ func TestOperatorsFiles(t *testing.T) {
 		"another authority": func(f *Files) { f.Authorities = write(t, "CERTIFICATE", authority(t).certificate.Raw) },
 		"no authority":      func(f *Files) { f.Authorities = write(t, "CERTIFICATE") },
 		"another key":       func(f *Files) { f.Key = write(t, "PRIVATE KEY", issue(t, a, "x", time.Now()).Key) },
-		"expired": func(f *Files) {
-			old := issue(t, a, "x", time.Now().Add(-2*NodeValidity))
-			f.Certificate, f.Key = write(t, "CERTIFICATE", old.Chain[0]), write(t, "PRIVATE KEY", old.Key)
-		},
 	} {
 		bad := *f
 		change(&bad)
 		if _, _, err := bad.Load(); err == nil {
 			t.Errorf("%s: accepted", what)
+		}
+	}
+}
+
+func TestOperatorsFilesLoadAtAnyDate(t *testing.T) {
+	for _, at := range []time.Time{time.Now().AddDate(-25, 0, 0), time.Now().AddDate(2, 0, 0)} {
+		certificate, key, err := NewAuthority(at)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, err := LoadAuthority(certificate, key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		id := issue(t, a, "x", at)
+		f := &Files{Certificate: write(t, "CERTIFICATE", id.Chain[0]), Key: write(t, "PRIVATE KEY", id.Key), Authorities: write(t, "CERTIFICATE", certificate)}
+		if c, _, err := f.Load(); err != nil || Lasts(c.Certificate.Leaf) {
+			t.Errorf("issued in %d: %v, or its expiry is hidden", at.Year(), err)
+		}
+	}
+}
+
+// Older releases verify a node's certificate with its dates.
+func TestLastingCertificatePassesTheStandardCheck(t *testing.T) {
+	a := authority(t)
+	chain, err := a.IssueLasting("a", a.key.Public())
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf, err := x509.ParseCertificate(chain[0])
+	if err != nil || !Lasts(leaf) {
+		t.Fatal(leaf, err)
+	}
+	roots := x509.NewCertPool()
+	roots.AddCert(undated(a.certificate))
+	for _, now := range []time.Time{time.Unix(1, 0), time.Now().AddDate(100, 0, 0)} {
+		if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "a", CurrentTime: now}); err != nil {
+			t.Error(err)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/google/uuid"
@@ -186,7 +187,8 @@ func (e *Endpoint) greet(c net.Conn) {
 	if err != nil {
 		c.Close()
 		// Port checks, such as that of "isergate doctor", close before they begin a handshake.
-		if probe := errors.Is(err, io.EOF) && t.ConnectionState().Version == 0; !probe {
+		closed := errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)
+		if probe := closed && t.ConnectionState().Version == 0; !probe {
 			e.refuse(c, err)
 		}
 		return
@@ -223,14 +225,12 @@ func (e *Endpoint) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	config := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
 		Certificates:           []tls.Certificate{c.Certificate},
-		SessionTicketsDisabled: true, // each connection shows a certificate that is good now
-		ClientAuth:             tls.RequireAndVerifyClientCert,
+		SessionTicketsDisabled: true,                     // each connection shows a certificate that is good now
+		ClientAuth:             tls.RequireAnyClientCert, // the standard check would include dates
 		ClientCAs:              c.Roots,
 		VerifyConnection: func(s tls.ConnectionState) error {
-			if _, ok := c.Whose(s.PeerCertificates[0]); !ok {
-				return fmt.Errorf("the certificate of %q belongs to no node of this cluster", s.PeerCertificates[0].Subject.CommonName)
-			}
-			return nil
+			_, err := member(c, s, x509.ExtKeyUsageClientAuth)
+			return err
 		},
 	}
 	e.mu.Lock()
@@ -238,10 +238,27 @@ func (e *Endpoint) config(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	for name, s := range e.protocols {
 		config.NextProtos = append(config.NextProtos, name)
 		if s.open && slices.Equal(hello.SupportedProtos, []string{name}) {
-			config.ClientAuth, config.VerifyConnection = tls.VerifyClientCertIfGiven, nil
+			config.ClientAuth, config.VerifyConnection = tls.RequestClientCert, func(s tls.ConnectionState) error {
+				if len(s.PeerCertificates) == 0 {
+					return nil
+				}
+				return c.Verify(s.PeerCertificates, x509.ExtKeyUsageClientAuth, "")
+			}
 		}
 	}
 	return config, nil
+}
+
+// member verifies the certificate of a connection's other end, and returns the node that it belongs to.
+func member(c *identity.Credentials, s tls.ConnectionState, usage x509.ExtKeyUsage) (uuid.UUID, error) {
+	if err := c.Verify(s.PeerCertificates, usage, ""); err != nil {
+		return uuid.Nil, err
+	}
+	node, ok := c.Whose(s.PeerCertificates[0])
+	if !ok {
+		return uuid.Nil, fmt.Errorf("the certificate of %q belongs to no node of this cluster", s.PeerCertificates[0].Subject.CommonName)
+	}
+	return node, nil
 }
 
 // Stream is one protocol at an endpoint: a net.Listener for the connections of others, and the way to them.
@@ -347,8 +364,15 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	ctx, narrowed, done := s.adapt(ctx, node)
 	defer done()
 	t, err := connect(ctx, s.dial, p.Address, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, RootCAs: c.Roots, ServerName: p.Name, NextProtos: []string{s.protocol},
+		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, ServerName: p.Name, NextProtos: []string{s.protocol},
 		DynamicRecordSizingDisabled: true, // a probe must fill the largest packet from the start
+		InsecureSkipVerify:          true, // the standard check would include dates
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if p.Name == "" {
+				return errors.New("the name of its certificate is not known")
+			}
+			return c.Verify(state.PeerCertificates, x509.ExtKeyUsageServerAuth, p.Name)
+		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("link: node %s at %s: %w", node, p.Address, err)
@@ -369,19 +393,9 @@ func (s *Stream) DialAddress(ctx context.Context, address string) (*Conn, error)
 	t, err := connect(ctx, dial, address, &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, NextProtos: []string{s.protocol},
 		InsecureSkipVerify: true, // the name is not known in advance: VerifyConnection checks the chain and the name
-		VerifyConnection: func(state tls.ConnectionState) error {
-			leaf, intermediates := state.PeerCertificates[0], x509.NewCertPool()
-			for _, x := range state.PeerCertificates[1:] {
-				intermediates.AddCert(x)
-			}
-			if _, err := leaf.Verify(x509.VerifyOptions{Roots: c.Roots, Intermediates: intermediates}); err != nil {
-				return err
-			}
-			var ok bool
-			if node, ok = c.Whose(leaf); !ok {
-				return fmt.Errorf("the certificate of %q belongs to no node of this cluster", leaf.Subject.CommonName)
-			}
-			return nil
+		VerifyConnection: func(state tls.ConnectionState) (err error) {
+			node, err = member(c, state, x509.ExtKeyUsageServerAuth)
+			return err
 		},
 	})
 	if err != nil {

@@ -217,7 +217,6 @@ func TestStrangersAreRefused(t *testing.T) {
 	removed := l.credentials("gone", time.Now())
 	for name, config := range map[string]*tls.Config{
 		"another authority":        {Certificates: []tls.Certificate{stranger.Certificate}, NextProtos: []string{"x"}},
-		"expired":                  {Certificates: []tls.Certificate{l.credentials("a", time.Now().Add(-2*identity.NodeValidity)).Certificate}, NextProtos: []string{"x"}},
 		"not a node any more":      {Certificates: []tls.Certificate{removed.Certificate}, NextProtos: []string{"x"}},
 		"no certificate":           {NextProtos: []string{"x"}},
 		"no certificate, two ways": {NextProtos: []string{"hello", "x"}},
@@ -278,6 +277,60 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 	if n := strings.Count(l.log.String(), "refused"); n > 40 {
 		t.Errorf("%d lines in the log", n)
+	}
+}
+
+func TestDatesAreIgnored(t *testing.T) {
+	l := newLAN(t)
+	a, idA := l.node("a")
+	b, idB := l.node("b")
+	a.Use(l.credentials("a", time.Now().AddDate(0, 0, -400)))
+	b.Use(l.credentials("b", time.Now().AddDate(0, 0, 400)))
+	sa, sb := l.open(a, "x"), l.open(b, "x")
+	go echo(sa)
+	go echo(sb)
+	for want, dial := range map[uuid.UUID]func() (*Conn, error){
+		idA: func() (*Conn, error) { return sa.Dial(t.Context(), idB) },
+		idB: func() (*Conn, error) { return sb.DialAddress(t.Context(), a.Addr().String()) },
+	} {
+		c, err := dial()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if id, err := who(c); id != want || err != nil {
+			t.Errorf("%v, %v", id, err)
+		}
+	}
+}
+
+func TestWrongServersAndOpenCallersAreRefused(t *testing.T) {
+	l, foreign := newLAN(t), newLAN(t)
+	b, idB := l.node("b")
+	a, _ := l.node("a")
+	sa := l.open(a, "x")
+	go echo(l.open(b, "x"))
+	for name, shown := range map[string]*identity.Credentials{"another node": l.credentials("a", time.Now()), "another authority": foreign.credentials("b", time.Now())} {
+		own := l.credentials("b", time.Now())
+		own.Certificate = shown.Certificate
+		b.Use(own)
+		if _, err := sa.Dial(t.Context(), idB); err == nil {
+			t.Errorf("the certificate of %s was taken for that of b", name)
+		}
+	}
+
+	open, err := a.OpenToAll("hello")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go echo(open)
+	c, err := tls.Dial("tcp", a.Addr().String(), &tls.Config{
+		InsecureSkipVerify: true, NextProtos: []string{"hello"}, Certificates: []tls.Certificate{foreign.credentials("b", time.Now()).Certificate},
+	})
+	if err == nil {
+		_, err = who(c)
+	}
+	if err == nil {
+		t.Error("the open protocol let another authority's certificate in")
 	}
 }
 

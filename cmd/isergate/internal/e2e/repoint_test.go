@@ -167,8 +167,8 @@ func TestClusterRepointsAndRotatesUnderLoad(t *testing.T) {
 	})
 	c.until("the rotation completes", func() bool { return !strings.Contains(first.run("cluster", "list"), "rotation") })
 	expiry, _ := strconv.ParseFloat(first.metric("isergate_cluster_certificate_expiry_timestamp_seconds"), 64)
-	if days := time.Until(time.Unix(int64(expiry), 0)).Hours() / 24; days < 89 || days > 90 {
-		t.Errorf("the certificate expires in %.1f days", days)
+	if year := time.Unix(int64(expiry), 0).UTC().Year(); year != 9999 {
+		t.Errorf("the certificate expires in %d", year)
 	}
 
 	first.stop()
