@@ -40,7 +40,7 @@ func (t *tcpAPI) readAuthority(c *config.Config) error {
 // renewed replaces those certificates of the site's authority that are due. The files stay as they
 // are, because the service cannot write to them.
 func (t tcpAPI) renewed(now time.Time) (_ tcpAPI, err error) {
-	if t.cert, err = t.authority.Renew(t.cert, t.names, now); err == nil {
+	if t.cert, err = t.authority.Undate(t.cert, t.names); err == nil {
 		t.dashboardCert, err = t.authority.Renew(t.dashboardCert, t.names, now)
 	}
 	return t, err
@@ -56,7 +56,7 @@ func (n *Node) secure(with tcpAPI) {
 func (n *Node) renewCertificates() {
 	for backoff.Sleep(n.ctx, renewEvery) == nil {
 		was := n.secured.Load()
-		now, err := was.renewed(time.Now())
+		now, err := was.renewed(n.clock.Now())
 		changed := err == nil && (now.cert.Leaf != was.cert.Leaf || now.dashboardCert.Leaf != was.dashboardCert.Leaf)
 		if changed && n.secured.CompareAndSwap(was, &now) { // unless a reload came first
 			n.monitor.SetCertificates(now.validities())
@@ -73,6 +73,10 @@ func (t tcpAPI) validities() (all []api.Validity) {
 	}
 	add("api.tls_cert", t.cert)
 	add("dashboard.tls_cert", t.dashboardCert)
+	if t.authority != nil {
+		from, until := t.authority.Validity()
+		all = append(all, api.Validity{Name: "api.authority_key", From: from, Until: until})
+	}
 	return all
 }
 

@@ -288,15 +288,18 @@ func TestCertificateRenewsItself(t *testing.T) {
 		secured, err := readCredentials(&config.Config{Name: "a1", API: config.API{
 			Listen: ":0", TLSCert: file("api.crt", cert, err), TLSKey: file("api.key", key, nil),
 			TokenFile: file("api.token", []byte(strings.Repeat("t", minToken)), nil), AuthorityKey: file("ca.key", secret, nil),
-		}})
+		}, Dashboard: config.Dashboard{Listen: ":0", TLSCert: filepath.Join(dir, "api.crt"), TLSKey: filepath.Join(dir, "api.key")}})
 		noError(t, err)
 		g.secure(secured)
-		left := func() time.Duration { return time.Until(g.monitor.Certificates()[0].Until) }
+		if api := g.monitor.Certificates()[0]; api.Until.Year() != 9999 {
+			t.Errorf("the API's certificate depends on the clock: %+v", api)
+		}
+		left := func() time.Duration { return time.Until(g.monitor.Certificates()[1].Until) }
 		if left() > 122*24*time.Hour {
 			t.Fatalf("renewed too early: %v", left())
 		}
 		time.Sleep(10 * time.Minute)
-		if left() < 364*24*time.Hour || g.secured.Load().cert.Leaf.VerifyHostname("a1") != nil {
+		if left() < 364*24*time.Hour || g.secured.Load().dashboardCert.Leaf.VerifyHostname("a1") != nil {
 			t.Errorf("not renewed: %v", left())
 		}
 	})

@@ -39,6 +39,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/scrape"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -80,6 +81,7 @@ type Node struct {
 	peers    []string // Options.ClusterPeers
 	log      *slog.Logger
 	started  time.Time
+	clock    *siteclock.Clock
 	machine  machine
 
 	lock     *host.DirLock
@@ -135,6 +137,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		cfg: o.Config, version: o.Version, peers: o.ClusterPeers, log: o.Logger, started: time.Now(), events: events.New(o.Logger),
 		registry: scrape.NewRegistry(), super: host.NewSupervisor(os.Getenv), again: make(chan struct{}),
 		uploadsWanted: make(chan uuid.UUID, catalog.MaxVolumes), savingMeter: make(chan struct{}, 1), machine: m,
+		clock: new(siteclock.Clock),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	defer func() {
@@ -187,6 +190,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.served = true
 	n.background.Go(joinCluster)
 	n.background.Go(n.renewCertificates)
+	n.background.Go(n.watchClock)
 	n.watchOutputs(o.LogOutput)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
 	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
@@ -257,7 +261,7 @@ func (n *Node) openDataDir() (err error) {
 	}
 	n.buckets, err = buckets.New(n.cfg.Bucket, n.cfg.DataDir, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
 	if err == nil {
-		n.buckets.Meter = n.openMeter()
+		n.buckets.Meter, n.buckets.Clock = n.openMeter(), n.clock
 		n.buckets.OpenWith(n.machine.openBucket)
 		n.newMirrors()
 	}
@@ -266,6 +270,7 @@ func (n *Node) openDataDir() (err error) {
 
 // wire connects the frontend, the volumes and the admin service. Nothing runs yet.
 func (n *Node) wire(m mode) (err error) {
+	n.clock.Await(n.member != nil)
 	n.newMonitor()
 	n.attached = attach.New(n.catalog, n.events.Emit, n.log)
 	if n.front, err = frontend.New(frontend.Options{
@@ -279,7 +284,7 @@ func (n *Node) wire(m mode) (err error) {
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
-		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.cfg.DeletionDelay,
+		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.cfg.DeletionDelay, Clock: n.clock,
 		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
 	})
 	n.volumes.Store(volumes)
@@ -289,8 +294,9 @@ func (n *Node) wire(m mode) (err error) {
 		Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
 	}
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
+	n.audit.Clock = n.clock
 	n.service, n.parts = admin.New(admin.Options{
-		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Logger: n.log},
+		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Logger: n.log, Clock: n.clock},
 		Destage: n.destage, Prices: n.prices, Current: n.current, Version: n.version, Started: n.started,
 		Ownership: m.ownership, Engine: n.engine, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,

@@ -62,6 +62,6 @@ func (n *Node) expiryOf(url string) (e volumelog.Expiry, ok bool) {
 			e.Mirrors, keep = append(e.Mirrors, m.To), max(keep, entry.DeleteAfter, n.cfg.DeletionDelay)
 		}
 	}
-	e.Before = time.Now().Add(-keep)
+	e.Before, e.MinAge = n.clock.Earliest().Add(-keep), keep
 	return e, true
 }

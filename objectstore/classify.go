@@ -252,7 +252,10 @@ func Advice(err error) string {
 	var ca x509.UnknownAuthorityError
 	var host x509.HostnameError
 	var dns *net.DNSError
+	var invalid x509.CertificateInvalidError
 	switch {
+	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+		return "The store's certificate is not valid at the date that this host's clock shows: correct the clock, or renew the certificate."
 	case errors.As(err, &ca):
 		return "The store's certificate is signed by an unknown authority: set AWS_CA_BUNDLE to a file with the authority's certificate."
 	case errors.As(err, &host):

@@ -34,6 +34,9 @@ type Options struct {
 	// StallTimeout aborts an attempt when less than 4 KiB/s of an s3 request or response body
 	// moved for so long. Default 30 s.
 	StallTimeout time.Duration
+
+	// Clock, if set, replaces the local clock in the check of an s3 store's certificate.
+	Clock Clock
 }
 
 // Credentials are static keys for an s3 store.

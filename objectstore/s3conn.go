@@ -65,6 +65,7 @@ func handshake(ctx context.Context, t *http.Transport, c net.Conn, address strin
 	if config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(address) // it has been dialled
 	}
+	acceptFutureCertificates(config)
 	if t.TLSHandshakeTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, t.TLSHandshakeTimeout)

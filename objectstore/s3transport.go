@@ -33,6 +33,9 @@ func newTransport(client *awshttp.BuildableClient, o Options) *pool {
 	t.TLSNextProto = map[string]func(string, *tls.Conn) http.RoundTripper{}
 	if t.TLSClientConfig != nil { // cloning a transport adds h2 to the protocols that it offers
 		t.TLSClientConfig.NextProtos = []string{"http/1.1"}
+		if o.Clock != nil {
+			t.TLSClientConfig.Time = o.Clock.Now
+		}
 	}
 	return &pool{Transport: t, dialer: dialer}
 }
@@ -41,7 +44,7 @@ func newTransport(client *awshttp.BuildableClient, o Options) *pool {
 // another region, and the signature would not hold there.
 func newHTTPClient(t http.RoundTripper, o Options) *http.Client {
 	return &http.Client{
-		Transport:     &watchdog{next: t, stall: o.StallTimeout, header: o.ResponseHeaderTimeout},
+		Transport:     &watchdog{next: dated{t, o.Clock}, stall: o.StallTimeout, header: o.ResponseHeaderTimeout},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -24,6 +25,7 @@ func checkRestore(ctx context.Context, b objectstore.Bucket, r objectstore.Reten
 		return f
 	}
 	var lock objectstore.Lock
+	ctx, store := siteclock.OfStore(ctx)
 	if err == nil {
 		lock, err = locker.Lock(ctx, slices.MinFunc(page, func(x, y objectstore.Info) int { return x.Modified.Compare(y.Modified) }).Key)
 	}
@@ -32,12 +34,12 @@ func checkRestore(ctx context.Context, b objectstore.Bucket, r objectstore.Reten
 		f.Result, f.Remedy = Warning, "allow s3:GetObjectRetention, and try again"
 		f.Detail += "; cannot read a lock: " + err.Error()
 		return f
-	case time.Now().Before(lock.Until):
+	case store.Now().Before(lock.Until):
 		f.Detail += fmt.Sprintf("; the oldest of %d sampled objects is locked until %s", len(page), lock.Until.UTC().Format(time.DateOnly))
 	default:
 		f.Detail += fmt.Sprintf("; the oldest of %d sampled objects has no lock in force", len(page))
 	}
-	if buckets.LockEndsSoon(r, lock.Until) {
+	if buckets.LockEndsSoon(r, lock.Until, store.Now()) {
 		f.Result, f.Remedy = Warning, `set bucket.extend_locks; if it is set, see "isergate problem list"`
 	}
 	return f

@@ -18,6 +18,7 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -58,7 +59,7 @@ func recordPrefix(secret []byte) string {
 }
 
 func (m *Mirror) recordKey(volume uuid.UUID) string {
-	return fmt.Sprintf("%s%016x-%s-%.16s", recordPrefix(m.Secret), time.Now().UnixNano(), volume, rand.Text())
+	return fmt.Sprintf("%s%016x-%s-%.16s", recordPrefix(m.Secret), m.set.opt.Clock.Latest().UnixNano(), volume, rand.Text())
 }
 
 // parseRecordName parses the part of a key after the prefix.
@@ -278,9 +279,11 @@ func (w *sweeper) attempt(ctx context.Context, id uuid.UUID, records []objectsto
 	return err == nil
 }
 
-// listDue returns the records that are due, oldest first.
+// listDue returns the records that are due, oldest first. Both the site's date and the store's must
+// say so, because the delay is what protects the mirror.
 func (w *sweeper) listDue(ctx context.Context) (map[uuid.UUID][]objectstore.Info, error) {
 	due, prefix := map[uuid.UUID][]objectstore.Info{}, recordPrefix(w.Secret)
+	ctx, store := siteclock.OfStore(ctx)
 	for after := ""; ; {
 		page, err := w.From.List(ctx, prefix, after, listPage)
 		if err != nil {
@@ -288,9 +291,9 @@ func (w *sweeper) listDue(ctx context.Context) (map[uuid.UUID][]objectstore.Info
 		}
 		for _, o := range page {
 			at, id, ok := parseRecordName(strings.TrimPrefix(o.Key, prefix))
-			if after = o.Key; ok && time.Since(at) < max(w.DeleteAfter, minDelay) {
+			if after = o.Key; ok && w.set.opt.Clock.Earliest().Sub(at) < max(w.DeleteAfter, minDelay) {
 				return due, nil
-			} else if ok {
+			} else if ok && store.Confirms(o.Modified, w.DeleteAfter) {
 				due[id] = append(due[id], o)
 			}
 		}

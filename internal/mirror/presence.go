@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -80,6 +81,7 @@ type Watcher struct {
 // little longer than the interval between heartbeats.
 func (w *Watcher) Running(ctx context.Context, b objectstore.Bucket, prefixes ...string) (bool, error) {
 	b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: beatTimeout})
+	ctx, store := siteclock.OfStore(ctx)
 	list := func() (keys []string, recent bool, err error) {
 		for _, prefix := range prefixes {
 			page, err := b.List(ctx, prefix, "", listPage)
@@ -87,7 +89,7 @@ func (w *Watcher) Running(ctx context.Context, b objectstore.Bucket, prefixes ..
 				return nil, false, err
 			}
 			for _, o := range page {
-				keys, recent = append(keys, o.Key), recent || time.Since(o.Modified) < staleAfter
+				keys, recent = append(keys, o.Key), recent || store.Now().Sub(o.Modified) < staleAfter
 			}
 		}
 		return keys, recent, nil

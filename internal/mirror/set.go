@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -57,6 +58,8 @@ type Options struct {
 	NoteLoss func(uuid.UUID)
 	Event    func(severity, kind string, volume uuid.UUID, text string)
 	Logger   *slog.Logger
+	// Clock dates the deletions. It may be nil.
+	Clock *siteclock.Clock
 	// MemoryBytes bounds the uploads that all mirrors together keep in memory. Objects that they
 	// download take up to half as much again. Each mirror gets an equal share. The default is 128 MiB.
 	MemoryBytes int64

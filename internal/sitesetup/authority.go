@@ -17,10 +17,17 @@ import (
 )
 
 const (
-	day               = 24 * time.Hour
-	authorityValidity = 30 * 365 * day
-	nodeValidity      = 365 * day
-	renewBefore       = nodeValidity / 3
+	day = 24 * time.Hour
+	// Apple's browsers refuse a server certificate that lasts more than 825 days, whoever signed it.
+	nodeValidity = 365 * day
+	renewBefore  = nodeValidity / 3
+)
+
+// The dates of a certificate that is valid whatever a clock shows. RFC 5280, section 4.1.2.5,
+// defines the second as "no well-defined expiration date".
+var (
+	always  = time.Unix(0, 0).UTC()
+	forever = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
 // Authority signs the certificates of the API and the dashboard on all nodes of a site.
@@ -53,8 +60,9 @@ func encodeChain(chain ...[]byte) (text []byte) {
 	return text
 }
 
-// NewAuthority returns the key and the certificate of a new authority, as one PEM file.
-func NewAuthority(now time.Time) ([]byte, error) {
+// NewAuthority returns the key and the certificate of a new authority, as one PEM file. Its dates
+// are fixed, because clients keep it, and the clock may be wrong now.
+func NewAuthority(time.Time) ([]byte, error) {
 	text, err := NewKey()
 	if err != nil {
 		return nil, err
@@ -65,7 +73,7 @@ func NewAuthority(now time.Time) ([]byte, error) {
 	}
 	template := &x509.Certificate{
 		Subject:   pkix.Name{CommonName: "isergate site " + rand.Text()[:8]}, // OpenSSL tells trusted certificates apart by subject
-		NotBefore: now.Add(-day), NotAfter: now.Add(authorityValidity),
+		NotBefore: always, NotAfter: forever,
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
@@ -86,6 +94,11 @@ func ParseAuthority(text []byte) (*Authority, error) {
 // Certificate returns what clients have to trust, as PEM.
 func (a *Authority) Certificate() []byte { return encodeChain(a.pair.Leaf.Raw) }
 
+// Validity returns the dates of the authority. Those of releases up to 0.5.0 stem from the clock.
+func (a *Authority) Validity() (from, until time.Time) {
+	return a.pair.Leaf.NotBefore, a.pair.Leaf.NotAfter
+}
+
 // Issue returns a certificate for a PEM key and some host names or addresses. The authority's own
 // follows it, so that a client that trusts the file trusts the whole site.
 func (a *Authority) Issue(key []byte, names []string, now time.Time) ([]byte, error) {
@@ -93,13 +106,13 @@ func (a *Authority) Issue(key []byte, names []string, now time.Time) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
-	c, err := a.issue(signer, names, now)
+	c, err := a.issue(signer, names, now.Add(-day), now.Add(nodeValidity))
 	return encodeChain(c.Certificate...), err
 }
 
-func (a *Authority) issue(key crypto.Signer, names []string, now time.Time) (tls.Certificate, error) {
+func (a *Authority) issue(key crypto.Signer, names []string, from, until time.Time) (tls.Certificate, error) {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "isergate node"}, NotBefore: now.Add(-day), NotAfter: now.Add(nodeValidity),
+		Subject: pkix.Name{CommonName: "isergate node"}, NotBefore: from, NotAfter: until,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
 	}
 	for _, name := range names {
@@ -132,6 +145,18 @@ func isHost(name string) bool {
 // replaces the self-signed one that "isergate init" wrote up to release 0.4.0. It returns any other
 // issuer's certificate unchanged. a may be nil.
 func (a *Authority) Renew(c tls.Certificate, names []string, now time.Time) (tls.Certificate, error) {
+	return a.replace(c, names, now.Add(-day), now.Add(nodeValidity), func(leaf *x509.Certificate) bool {
+		return leaf.NotAfter.Sub(now) < renewBefore || now.Before(leaf.NotBefore)
+	})
+}
+
+// Undate is Renew for a server that browsers do not use. The replacement has fixed dates, so clients
+// accept it whatever this node's clock shows.
+func (a *Authority) Undate(c tls.Certificate, names []string) (tls.Certificate, error) {
+	return a.replace(c, names, always, forever, func(leaf *x509.Certificate) bool { return !leaf.NotAfter.Equal(forever) })
+}
+
+func (a *Authority) replace(c tls.Certificate, names []string, from, until time.Time, outdated func(*x509.Certificate) bool) (tls.Certificate, error) {
 	key, signs := c.PrivateKey.(crypto.Signer)
 	if a == nil || !signs {
 		return c, nil
@@ -139,7 +164,7 @@ func (a *Authority) Renew(c tls.Certificate, names []string, now time.Time) (tls
 	leaf := c.Leaf
 	selfSigned := strings.HasPrefix(leaf.Subject.CommonName, "isergate ") && leaf.Issuer.CommonName == leaf.Subject.CommonName
 	lacks := func(name string) bool { return isHost(name) && leaf.VerifyHostname(name) != nil }
-	due := leaf.NotAfter.Sub(now) < renewBefore || now.Before(leaf.NotBefore) || slices.ContainsFunc(names, lacks)
+	due := outdated(leaf) || slices.ContainsFunc(names, lacks)
 	if !selfSigned && (!due || leaf.CheckSignatureFrom(a.pair.Leaf) != nil) {
 		return c, nil
 	}
@@ -147,5 +172,5 @@ func (a *Authority) Renew(c tls.Certificate, names []string, now time.Time) (tls
 	for _, ip := range leaf.IPAddresses {
 		names = append(names, ip.String())
 	}
-	return a.issue(key, names, now)
+	return a.issue(key, names, from, until)
 }

@@ -10,7 +10,7 @@ import (
 func TestBrowserCertificateVouchesOnlyForItsNodes(t *testing.T) {
 	now, key := time.Now(), must(parseKey(must(NewKey())))
 	site := must(ParseAuthority(must(NewAuthority(now))))
-	issue := func(names ...string) *x509.Certificate { return must(site.issue(key, names, now)).Leaf }
+	issue := func(names ...string) *x509.Certificate { return must(site.issue(key, names, always, forever)).Leaf }
 	// Nodes send the unconstrained certificate along, which must not lift the constraints.
 	sent := x509.NewCertPool()
 	sent.AppendCertsFromPEM(site.Certificate())

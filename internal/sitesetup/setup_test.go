@@ -113,3 +113,24 @@ func TestRenew(t *testing.T) {
 		}
 	}
 }
+
+func TestAPICertificateIsValidAtAnyDate(t *testing.T) {
+	wrong, key := time.Now().AddDate(0, 0, 400), must(NewKey())
+	site := must(ParseAuthority(must(NewAuthority(wrong))))
+	served := must(site.Undate(must(tls.X509KeyPair(must(site.Issue(key, []string{"gw1"}, wrong)), key)), nil))
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(site.Certificate())
+	for _, now := range []time.Time{time.Unix(1, 0), time.Now(), time.Now().AddDate(100, 0, 0)} {
+		if _, err := served.Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "gw1", CurrentTime: now}); err != nil {
+			t.Error(err)
+		}
+	}
+	if again := must(site.Undate(served, []string{"gw1"})); again.Leaf != served.Leaf {
+		t.Error("it is replaced again")
+	}
+	other := must(ParseAuthority(must(NewAuthority(wrong))))
+	foreign := must(tls.X509KeyPair(must(other.Issue(key, []string{"gw1"}, wrong)), key))
+	if must(site.Undate(foreign, nil)).Leaf != foreign.Leaf {
+		t.Error("another issuer's certificate is replaced")
+	}
+}

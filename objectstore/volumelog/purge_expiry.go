@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/internal/lineage"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -93,6 +94,8 @@ type Expiry struct {
 	Listed func(volume uuid.UUID) bool
 	// Before excludes later purges, whose delayed requests may still arrive.
 	Before time.Time
+	// MinAge, if set, also excludes the purges that are younger by the store's clock.
+	MinAge time.Duration
 }
 
 // Run can be interrupted and repeated. With no note due, it makes one request.
@@ -104,12 +107,13 @@ func (e Expiry) Run(ctx context.Context) error {
 	notes, ctx := errgroup.WithContext(ctx)
 	notes.SetLimit(fetchWindow)
 	prefix := purgeNotePrefix(e.Nodes[0])
-	err := eachPage(ctx, buckets[0], prefix, "", func(page []objectstore.Info) error {
+	listing, store := siteclock.OfStore(ctx)
+	err := eachPage(listing, buckets[0], prefix, "", func(page []objectstore.Info) error {
 		for _, o := range page {
 			at, id, ok := parsePurgeNoteName(strings.TrimPrefix(o.Key, prefix))
 			if ok && !at.Before(e.Before) {
 				return errHalt
-			} else if !ok || e.Listed(id) {
+			} else if !ok || e.Listed(id) || e.MinAge > 0 && !store.Confirms(o.Modified, e.MinAge) {
 				continue
 			}
 			notes.Go(func() error {

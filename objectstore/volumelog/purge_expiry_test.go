@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -51,9 +52,21 @@ func TestExpiryResumesAfterAnyRequest(t *testing.T) {
 	}
 }
 
+// justStored lists every object as new.
+type justStored struct{ objectstore.Bucket }
+
+func (b justStored) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
+	page, err := b.Bucket.List(ctx, prefix, after, limit)
+	for i := range page {
+		page[i].Modified = time.Now()
+	}
+	return page, err
+}
+
 func TestExpiryKeepsTombstones(t *testing.T) {
 	for name, change := range map[string]func(*memBucket, uuid.UUID, *Expiry){
 		"not due":           func(_ *memBucket, _ uuid.UUID, e *Expiry) { e.Before = time.Now().Add(-time.Hour) },
+		"dated too early":   func(b *memBucket, _ uuid.UUID, e *Expiry) { e.Bucket, e.MinAge = justStored{b}, time.Hour },
 		"an owner has left": func(_ *memBucket, _ uuid.UUID, e *Expiry) { e.Nodes = e.Nodes[:1] },
 		"listed":            func(_ *memBucket, _ uuid.UUID, e *Expiry) { e.Listed = func(uuid.UUID) bool { return true } },
 		"no tombstone":      func(b *memBucket, id uuid.UUID, _ *Expiry) { b.set(tombstoneKey(id), nil) },

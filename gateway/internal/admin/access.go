@@ -34,7 +34,7 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 		return api.Principal{}, false
 	}
 	for _, t := range a.opt.Catalog.State().Tokens {
-		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && (t.Expires.IsZero() || time.Now().Before(t.Expires)) {
+		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && (t.Expires.IsZero() || a.opt.Clock.Now().Before(t.Expires)) {
 			a.uses.note(t)
 			return api.Principal{Name: t.Name, Role: api.Role(t.Role), Scope: describeToken(t).Scope}, true
 		}
@@ -44,7 +44,7 @@ func Authenticate(a *Service, secret, fileToken string) (api.Principal, bool) {
 
 // Expired returns an error if a secret is that of an expired token.
 func Expired(a *Service, secret string) error {
-	hash, now := []byte(hashToken(secret)), time.Now()
+	hash, now := []byte(hashToken(secret)), a.opt.Clock.Now()
 	for _, t := range a.opt.Catalog.State().Tokens {
 		if subtle.ConstantTimeCompare(hash, []byte(strings.TrimPrefix(t.Hash, restrictedHash))) == 1 && !t.Expires.IsZero() && !now.Before(t.Expires) {
 			return api.Errorf(api.CodeDenied, `token %s has expired: it was valid until %s, and this node's clock shows %s: replace it with "isergate token create"`,
@@ -77,7 +77,7 @@ func (a *Service) CreateAccessToken(ctx context.Context, r api.CreateAccessToken
 		return none, rules.Invalid("invalid role %q: use viewer, snapshotter, operator or admin", r.Role)
 	}
 	secret := "isergate_" + rand.Text()
-	t := catalog.Token{Name: r.Name, Role: string(r.Role), Hash: hashToken(secret), Created: time.Now().UTC()}
+	t := catalog.Token{Name: r.Name, Role: string(r.Role), Hash: hashToken(secret), Created: a.opt.Clock.Now().UTC()}
 	if err := restrict(&t, r); err != nil {
 		return none, err
 	}

@@ -93,7 +93,7 @@ func (a *Service) StartMaintenance(ctx context.Context, node string, r api.Start
 		return rules.Invalid("maintenance must last between 1 second and 7 days: drain the node for a longer absence")
 	}
 	length := time.Duration(r.DurationSeconds * float64(time.Second))
-	return a.maintain(ctx, node, time.Now().Add(length), "maintenance_started", "is in maintenance for "+units.FormatDuration(length))
+	return a.maintain(ctx, node, a.opt.Clock.Now().Add(length), "maintenance_started", "is in maintenance for "+units.FormatDuration(length))
 }
 
 // EndMaintenance implements api.PlacementService.

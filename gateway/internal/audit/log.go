@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/siteclock"
 )
 
 const (
@@ -34,6 +35,9 @@ const (
 
 // Log is an audit log. Its methods may be called concurrently.
 type Log struct {
+	// Clock, if set before the first entry, decides when files expire.
+	Clock *siteclock.Clock
+
 	path, node string
 	log        *slog.Logger
 	budgets    budgets
@@ -171,7 +175,7 @@ func (l *Log) rotateLocked() error {
 		info, err := os.Stat(l.file(n))
 		switch {
 		case err != nil:
-		case n > 0 && time.Since(info.ModTime()) > retention:
+		case n > 0 && l.Clock.Earliest().Sub(info.ModTime()) > retention:
 			err = os.Remove(l.file(n))
 		default:
 			err = os.Rename(l.file(n), l.file(n+1))

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/reserve"
@@ -31,20 +32,23 @@ func periodOf(r objectstore.Retention) lockPeriod { return lockPeriod(time.Durat
 
 func (p lockPeriod) betweenPasses() time.Duration { return time.Duration(p) / 5 }
 
-func (p lockPeriod) due(until time.Time) bool { return time.Until(until) < time.Duration(p)/4*3 }
+func (p lockPeriod) due(until, now time.Time) bool { return until.Sub(now) < time.Duration(p)/4*3 }
 
 // extended is the first midnight in UTC that is a whole period away.
-func (p lockPeriod) extended() time.Time {
-	return time.Now().Add(time.Duration(p) + day).Truncate(day).UTC()
+func (p lockPeriod) extended(now time.Time) time.Time {
+	return now.Add(time.Duration(p) + day).Truncate(day).UTC()
 }
 
 // LockEndsSoon reports whether a lock has less than half of the bucket's default retention left.
-func LockEndsSoon(r objectstore.Retention, until time.Time) bool {
-	return time.Until(until) < time.Duration(periodOf(r))/2
+func LockEndsSoon(r objectstore.Retention, until, now time.Time) bool {
+	return until.Sub(now) < time.Duration(periodOf(r))/2
 }
 
 // lockSurvey is the result of a pass over a bucket's objects.
 type lockSurvey struct {
+	// clock is the store's, which enforces the locks. A lock that a wrong local date has made too long
+	// cannot be shortened.
+	clock   *siteclock.Store
 	began   time.Time
 	objects int
 	// firstEnd is the earliest end of a lock, or zero if an object has none. Without extension, it
@@ -69,13 +73,15 @@ type lockPass struct {
 // surveyLocks only lists the bucket, unless extend is set. If the store refuses to extend locks, the
 // pass still reads them all.
 func surveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.Locker, r objectstore.Retention, extend bool) (lockSurvey, error) {
-	p := &lockPass{bucket: b, locker: locker, settings: r, lockSurvey: lockSurvey{began: time.Now().UTC()}}
+	ctx, clock := siteclock.OfStore(ctx)
+	p := &lockPass{bucket: b, locker: locker, settings: r, lockSurvey: lockSurvey{clock: clock}}
+	began := time.Now()
 	retrying := objectstore.WithRetry(b, objectstore.RetryOptions{})
 	p.probed = make(chan func() error, 1)
 	p.probed <- sync.OnceValue(func() error {
 		return repeat(ctx, func() error {
 			meter.Note(ctx, b, "", meter.Counts{Put: 1})
-			return objectstore.ProbeLocks(ctx, b, objectstore.Lock{Mode: r.LockMode, Until: periodOf(r).extended()})
+			return objectstore.ProbeLocks(ctx, b, objectstore.Lock{Mode: r.LockMode, Until: periodOf(r).extended(clock.Now())})
 		})
 	})
 	for after := ""; ; {
@@ -95,6 +101,7 @@ func surveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.L
 			}
 		}
 		if err := visits.Wait(); err != nil || len(page) < objectstore.MaxListPage {
+			p.began = clock.Now().Add(-time.Since(began)).UTC()
 			return p.lockSurvey, err
 		}
 	}
@@ -119,12 +126,13 @@ func (p *lockPass) visit(ctx context.Context, key string) error {
 	} else if err != nil {
 		return fmt.Errorf("cannot read a lock (s3:GetObjectRetention): %w", err)
 	}
-	if !periodOf(p.settings).due(lock.Until) {
+	now := p.clock.Now()
+	if !periodOf(p.settings).due(lock.Until, now) {
 		p.note(lock.Until, false, nil)
 		return nil
 	}
-	longer := objectstore.Lock{Mode: p.settings.LockMode, Until: periodOf(p.settings).extended()}
-	if time.Now().Before(lock.Until) { // a lock in force keeps its mode
+	longer := objectstore.Lock{Mode: p.settings.LockMode, Until: periodOf(p.settings).extended(now)}
+	if now.Before(lock.Until) { // a lock in force keeps its mode
 		longer.Mode = cmp.Or(lock.Mode, longer.Mode)
 	}
 	if err = p.probe(); err == nil {

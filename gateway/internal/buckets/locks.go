@@ -147,7 +147,7 @@ func (b *Set) checkLocks(ctx context.Context, url string, p *lockState) error {
 		p.survey, p.nextPass = lockSurvey{}, time.Time{}
 	}
 	// A pass starts up to one check early rather than late.
-	if r.LockDays == 0 || time.Until(p.nextPass) > retentionValid {
+	if r.LockDays == 0 || p.nextPass.Sub(p.survey.clock.Now()) > retentionValid {
 		return nil
 	}
 	survey, err := surveyLocks(ctx, bucket, locker, r, b.config.ExtendLocks)
@@ -175,7 +175,7 @@ func DescribeReach(r objectstore.Retention) string {
 
 // verified reports whether the last pass found a lock in force on every object.
 func (p *lockState) verified(extend bool) bool {
-	return extend && p.survey.objects > 0 && time.Now().Before(p.survey.firstEnd)
+	return extend && p.survey.objects > 0 && p.survey.clock.Now().Before(p.survey.firstEnd)
 }
 
 func (p *lockState) describeLocks(extend bool) string {
@@ -226,7 +226,7 @@ func (b *Set) lockFaults() (faults []api.Fault) {
 	for _, url := range slices.Sorted(maps.Keys(known)) {
 		p := known[url]
 		mayBeLocked = mayBeLocked || !p.read || p.settings.LockDays > 0
-		endsSoon := p.survey.objects > 0 && LockEndsSoon(p.settings, p.survey.firstEnd)
+		endsSoon := p.survey.objects > 0 && LockEndsSoon(p.settings, p.survey.firstEnd, p.survey.clock.Now())
 		unknown := p.survey.objects == 0 && time.Since(p.failing) > failingAfter
 		stuck := p.err != nil && (!mayPass(p.err) || unknown)
 		if !extend && endsSoon {

@@ -18,7 +18,7 @@ func (b *Set) Home() string {
 // options returns what a bucket is opened with. The configured upload options name keys and storage
 // classes of one store, so a mirror has its own.
 func (b *Set) options(m *catalog.Mirror) objectstore.Options {
-	o := objectstore.Options{Logger: b.log, Connections: fair.MaxRequests(b.config.Requests), Credentials: Credentials(m), Upload: Upload(m)}
+	o := objectstore.Options{Logger: b.log, Connections: fair.MaxRequests(b.config.Requests), Credentials: Credentials(m), Upload: Upload(m), Clock: b.Clock}
 	if m == nil || m.URL == b.Main && b.config.Upload() != (objectstore.UploadOptions{}) {
 		o.Upload = b.config.Upload()
 	}

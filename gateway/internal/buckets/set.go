@@ -27,7 +27,9 @@ type Set struct {
 	// Tap, if set before the first Open, wraps the buckets that Open returns.
 	Tap func(objectstore.Bucket) objectstore.Bucket
 	// Meter counts the requests to every bucket that the set opens. It may be replaced before the first Open.
-	Meter   *meter.Meter
+	Meter *meter.Meter
+	// Clock, if set before the first Open, learns the dates of the stores.
+	Clock   objectstore.Clock
 	metrics *objectstore.Metrics
 	catalog func() catalog.Store // the one in force
 	events  *events.Log

@@ -127,6 +127,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 		f.Severity = api.SeverityWarning
 		return f
+	case "clock_wrong":
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
+			"The clock on %s differs from that of the other nodes or the bucket, so dates may be wrong and deletions may wait.",
+			"Run a time service there, such as chrony. If that clock is right, correct the one that the details name.", "problem list --details",
+		})
+		f.Title = "Clock wrong"
+		return f
 	case "initiator_duplicated":
 		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
 			"Two hosts keep ending each other's sessions on %s, and may be writing to the same disks.",

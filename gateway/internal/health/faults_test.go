@@ -31,6 +31,7 @@ var trackedEvents = map[string]struct {
 	"disk_low":                  {api.ProblemJournalFilling, "disk_not_low"},
 	"disk_not_mounted":          {api.ProblemNodeImpaired, ""},
 	"audit_log_failing":         {api.ProblemNodeImpaired, "audit_log_works"},
+	"clock_wrong":               {api.ProblemNodeImpaired, "clock_right"},
 	"event_file_failing":        {api.ProblemNodeImpaired, "event_file_works"},
 	"log_failing":               {api.ProblemNodeImpaired, "log_works"},
 	"files_used_up":             {api.ProblemNodeImpaired, "files_available"},

@@ -42,6 +42,8 @@ type Scheduler struct {
 	ExtendHistory func(context.Context, uuid.UUID, time.Duration) error
 	Event         func(severity, kind string, volume uuid.UUID, text string)
 	Now           func() time.Time // the wall clock
+	// Earliest, if set, replaces Now in deciding that spared snapshots may expire.
+	Earliest func() time.Time
 	// WholePeriods is that of retention.Rule. A deletion delay needs it, because a token can make a
 	// schedule repeat a period's snapshots.
 	WholePeriods bool
@@ -224,12 +226,15 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 	if err != nil {
 		return false, err
 	}
-	h := historyOf(lists, x.Name)
+	h, earliest := historyOf(lists, x.Name), now
+	if s.Earliest != nil {
+		earliest = s.Earliest()
+	}
 	if h.due(x, now) {
 		taken, err := g.take(ctx, lists, nameAt(x, now), x.Name)
 		if err != nil {
 			// Pruning may remove the cause, such as the snapshot limit or a lack of space.
-			_, _ = s.prune(ctx, g, x, h.upToLastGroup().expired(rule, now).without(x.Spared, now)) // the retry repeats it
+			_, _ = s.prune(ctx, g, x, h.upToLastGroup().expired(rule, now).without(x.Spared, earliest)) // the retry repeats it
 			return false, err
 		}
 		for i := range h {
@@ -239,7 +244,7 @@ func (s *Scheduler) runOnce(ctx context.Context, x catalog.Schedule, now time.Ti
 	if !prune {
 		return false, nil
 	}
-	return s.prune(ctx, g, x, h.expired(rule, now).without(x.Spared, now))
+	return s.prune(ctx, g, x, h.expired(rule, now).without(x.Spared, earliest))
 }
 
 // prune deletes nothing for a schedule that has been replaced, which this node may not know yet.

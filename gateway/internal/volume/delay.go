@@ -54,7 +54,7 @@ func (v *Volume) keepCopy(ctx context.Context, what string, size int64, clone fu
 }
 
 // noteUndeletion keeps a token from ending a volume's stay in the trash by undeleting it first.
-func noteUndeletion(c api.Caller, s *catalog.State, entry *catalog.Volume) error {
+func noteUndeletion(c api.Caller, s *catalog.State, entry *catalog.Volume, now time.Time) error {
 	switch {
 	case c.DeletionDelay == 0:
 		entry.Deferred.PurgeAt, entry.Deferred.Copy = time.Time{}, false
@@ -62,7 +62,7 @@ func noteUndeletion(c api.Caller, s *catalog.State, entry *catalog.Volume) error
 	case entry.Deferred.Copy:
 		return c.RequireSocket("undelete the copy of a deleted snapshot or of a rolled-back volume")
 	}
-	entry.Deferred.PurgeAt = time.Now().Add(entry.UntilPurge()).UTC()
+	entry.Deferred.PurgeAt = now.Add(entry.UntilPurge()).UTC()
 	return rules.Require(s, rules.DeletionDelay)
 }
 
@@ -85,8 +85,10 @@ func (v *Volume) deferHistory(keep time.Duration, at time.Time) error {
 // since the request prevails over it.
 func (v *Volume) shortenHistoryIfDue(ctx context.Context) time.Duration {
 	at := v.Entry().Deferred.HistoryAt
-	if wait := time.Until(at); at.IsZero() || wait > 0 {
+	if wait := at.Sub(v.set.opt.Clock.Now()); at.IsZero() || wait > 0 {
 		return max(0, wait)
+	} else if v.set.opt.Clock.Earliest().Before(at) { // the clocks disagree
+		return maxRetry
 	}
 	v.settingHistory.Lock()
 	defer v.settingHistory.Unlock()

@@ -86,7 +86,7 @@ func (v *Volume) changeHistory(ctx context.Context, keep time.Duration, shorten 
 	case !shorten && keep <= old:
 		return nil
 	case delay > 0 && keep < old:
-		return v.deferHistory(keep, time.Now().Add(delay))
+		return v.deferHistory(keep, v.set.opt.Clock.Latest().Add(delay))
 	case shorten && !v.Entry().Deferred.HistoryAt.IsZero():
 		if err := v.deferHistory(0, time.Time{}); err != nil {
 			return err

@@ -20,6 +20,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -50,6 +51,8 @@ type Options struct {
 	Events     *events.Log
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
+	// Clock dates what the deletion delay defers. It may be nil.
+	Clock *siteclock.Clock
 	// NoVolumeHistograms keeps one latency histogram per operation for all volumes together.
 	NoVolumeHistograms bool
 	// DeletionDelay is how long a deleted volume stays after its last hold has ended.

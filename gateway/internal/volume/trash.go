@@ -83,7 +83,7 @@ func (v *Volume) Undelete(ctx context.Context, name string) error {
 		if err := rules.VolumeLimit(s).Admit(); err != nil && !s.TrashCounts() {
 			return err
 		}
-		if err := noteUndeletion(api.CallerOf(ctx), s, entry); err != nil {
+		if err := noteUndeletion(api.CallerOf(ctx), s, entry, v.set.opt.Clock.Latest()); err != nil {
 			return err
 		}
 		entry.Name, entry.Trash = name, catalog.Trash{}

@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -37,6 +38,7 @@ type Node struct {
 	Events  *events.Log
 	Health  *health.Monitor
 	Logger  *slog.Logger
+	Clock   *siteclock.Clock // may be nil
 }
 
 // DecideWithin bounds how long a person waits for a majority to decide: a leader may have to be elected first.

@@ -199,7 +199,7 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 			return rules.Conflict("schedule %s already exists for %s, and schedule names are global: choose another name, or change it with --replace",
 				x.Name, covered).Because(api.ReasonAlreadyExists)
 		}
-		if err := spare(ctx, s, &x); err != nil {
+		if err := spare(ctx, s, &x, a.opt.Clock.Latest()); err != nil {
 			return err
 		}
 		return PutSchedule(s, x)
@@ -227,7 +227,7 @@ func (a *Service) CreateSchedule(ctx context.Context, r api.CreateSchedule) (out
 
 // spare exempts the existing snapshots from x for the caller's deletion delay. A new schedule may
 // have the name of a deleted one, whose snapshots remain.
-func spare(ctx context.Context, s *catalog.State, x *catalog.Schedule) error {
+func spare(ctx context.Context, s *catalog.State, x *catalog.Schedule, now time.Time) error {
 	delay := api.CallerOf(ctx).DeletionDelay
 	if delay == 0 {
 		return nil
@@ -236,7 +236,6 @@ func spare(ctx context.Context, s *catalog.State, x *catalog.Schedule) error {
 		x.Spared = has.Spared
 		return nil
 	}
-	now := time.Now()
 	x.Spared = catalog.Spared{Changed: now.Unix(), Until: now.Add(delay).Unix()}
 	return rules.Require(s, rules.DeletionDelay)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -38,7 +37,7 @@ type Service struct {
 // Init must precede all other calls.
 func (a *Service) Init(o Options) {
 	a.opt = o
-	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, ExtendHistory: a.extendHistory, Now: time.Now, Event: o.Events.Emit}
+	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, ExtendHistory: a.extendHistory, Now: o.Clock.Now, Earliest: o.Clock.Earliest, Event: o.Events.Emit}
 	a.Scheduler.WholePeriods = o.Config.DeletionDelay > 0
 	o.Volumes.Go(func(ctx context.Context) { o.Volumes.FlattenDeep(ctx, a.FlattenVolume) })
 }

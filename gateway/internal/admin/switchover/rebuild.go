@@ -85,7 +85,7 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 		if text := cmp.Or(a.shorterDelay(&record.Config), a.otherAuthority(record)); text != "" {
 			return was, rules.Conflict(`%s: stop the node, move its configuration's directory aside, and run "isergate init --bucket URL --key-file FILE"; or add --force`, text)
 		}
-		if err := checkStopped(ctx, b, record); err != nil {
+		if err := checkStopped(ctx, b, record, a.opt.Clock.Earliest()); err != nil {
 			return was, err
 		}
 	}
@@ -107,7 +107,7 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 
 // checkStopped refuses a site that may go on writing, or that has left the bucket. Here an idle site
 // looks like a lost one.
-func checkStopped(ctx context.Context, b objectstore.Bucket, r *standby.Record) error {
+func checkStopped(ctx context.Context, b objectstore.Bucket, r *standby.Record, now time.Time) error {
 	if r.MovedTo != "" {
 		return rules.Conflict("the site has moved its volumes to %s, so this bucket is outdated: use that one, or if it is lost, add --force", api.ReadableURLs(r.MovedTo))
 	} else if r.MirrorOf != "" {
@@ -120,7 +120,7 @@ func checkStopped(ctx context.Context, b objectstore.Bucket, r *standby.Record) 
 	}
 	// The longer span allows for the other site's clock, and for a late upload.
 	recent := standby.Record{Config: standby.Config{Volumes: slices.DeleteFunc(slices.Clone(r.Volumes), func(v standby.Volume) bool {
-		return time.Since(before[v.ID].Time) > mayRunAge
+		return now.Sub(before[v.ID].Time) > mayRunAge
 	})}}
 	for began := time.Now(); len(recent.Volumes) > 0 && time.Since(began) < quietFor; {
 		if err := backoff.Sleep(ctx, quietFor/5); err != nil {

@@ -33,7 +33,14 @@ func (a *Service) trash(ctx context.Context, v *volume.Volume, keep time.Duratio
 		if err := a.opt.Volumes.Refresh(); err != nil { // another node may have just undeleted it
 			return err
 		}
-		keep = max(keep, delay, time.Until(v.Entry().Deferred.PurgeAt))
+		keep = max(keep, delay)
+		if at := v.Entry().Deferred.PurgeAt; !at.IsZero() {
+			now := a.opt.Clock.Earliest()
+			if now.IsZero() { // the node has just started, and has not asked its peers yet
+				now = a.opt.Clock.Now()
+			}
+			keep = max(keep, at.Sub(now))
+		}
 	}
 	return v.Trash(keep)
 }
