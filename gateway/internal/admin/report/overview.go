@@ -41,7 +41,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	incomplete := a.opt.Fleet.Ready() != nil
 	cluster := a.opt.Cluster()
 	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx) // it never fails
-	out := api.Overview{Time: time.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Survives: cluster.Survives, Incomplete: incomplete, Operations: []api.Operation{}}
+	out := api.Overview{Time: a.opt.Clock.Now().UTC(), Member: cluster.Member, Health: cluster.Health, Survives: cluster.Survives, Incomplete: incomplete, Operations: []api.Operation{}}
 	var events []fleet.Answer[[]api.Event]
 	var refusals []fleet.Answer[[]api.RefusedLogin]
 	conditions, logins := map[string]*api.Conditions{}, map[string]*api.Logins{}
