@@ -20,6 +20,14 @@ type pathHistory struct {
 	dismissed map[api.ProblemCode][]string // sorted hosts
 	// lacking has the hosts of path_missing, if that is open.
 	lacking []string
+	// more means that the record names only the first hosts, and that no host had a single path.
+	more bool
+}
+
+// lacked reports whether a host was last recorded under path_missing.
+func (h *pathHistory) lacked(host string) bool {
+	i, found := slices.BinarySearch(h.lacking, host)
+	return found || h.more && i == len(h.lacking)
 }
 
 func (m *Monitor) pathHistory() pathHistory {
@@ -31,6 +39,7 @@ func (m *Monitor) pathHistory() pathHistory {
 	}
 	if r := m.opened(string(api.ProblemPathMissing)); r != nil {
 		h.lacking = r.Problem.Hosts
+		h.more = len(h.lacking) == maxNamed && !m.IsOpen(string(api.ProblemSinglePath))
 	}
 	return h
 }
@@ -44,7 +53,7 @@ func (e *evaluation) paths() {
 	for _, g := range e.Paths.Gaps(e.Overview.Time) {
 		code := api.ProblemPathMissing
 		// A host keeps its problem while the restart of a server takes another of its paths.
-		transient := !settled && slices.Contains(e.pathHistory.lacking, g.Host)
+		transient := !settled && e.pathHistory.lacked(g.Host)
 		if g.Sessions == 0 {
 			code = api.ProblemHostDisconnected
 		} else if g.Sessions == 1 && !transient {

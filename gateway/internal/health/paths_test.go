@@ -92,6 +92,18 @@ func TestMissingPathIsSteadyDuringARollingReboot(t *testing.T) {
 	}
 }
 
+func TestMoreHostsThanARecordNamesStaySteady(t *testing.T) {
+	a, before, during := newAnnounced(t, ""), map[string]string{}, map[string]string{}
+	for i := range 2 * maxNamed {
+		before[fmt.Sprint("h", i)], during[fmt.Sprint("h", i)] = "bc", "c"
+	}
+	problems, want := judgePaths(a.m, before)
+	a.minute(1, problems...)
+	if _, got := judgePaths(a.m, during, "b"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestDismissedHostDoesNotHideAnother(t *testing.T) {
 	m := newAnnounced(t, "").m
 	hosts := map[string]string{"vm1": "a", "vm2": "b"}
