@@ -23,9 +23,10 @@ type Kind int
 
 // The kinds of warnings.
 const (
-	SharedDisk Kind = iota // cache.journal_dir gains nothing
-	InMemory               // a reboot empties the directory
-	NotMounted             // the node uses the directory below a mount point of /etc/fstab
+	SharedDisk  Kind = iota // cache.journal_dir gains nothing
+	InMemory                // a reboot empties the directory
+	NotMounted              // the node uses the directory below a mount point of /etc/fstab
+	CopyOnWrite             // an overwrite needs free space, and costs more
 )
 
 // Warning is a fault of a directory that does not prevent a start.
@@ -75,6 +76,7 @@ func check(c *config.Config, m machine) (r Report, err error) {
 	case r.JournalInMemory:
 		r.Warnings = append(r.Warnings, Warning{InMemory, "cache.journal_dir " + c.Cache.JournalDir + " is in memory (tmpfs), so a reboot loses all writes that are not uploaded", remedy})
 	}
+	r.Warnings = append(r.Warnings, checkCopyOnWrite(c, fileSystemType)...)
 	if c.Cache.JournalDir != "" && Device(c.Cache.JournalDir) == Device(c.DataDir) {
 		r.Warnings = append(r.Warnings, Warning{SharedDisk, "cache.journal_dir is on the same file system as data_dir", "check that its disk is mounted"})
 	}
@@ -82,11 +84,8 @@ func check(c *config.Config, m machine) (r Report, err error) {
 }
 
 func inMemory(dir string) bool {
-	var stat unix.Statfs_t
-	if os.Getenv(tmpfsAsDiskEnv) != "" || unix.Statfs(ExistingParent(dir), &stat) != nil {
-		return false
-	}
-	return stat.Type == unix.TMPFS_MAGIC || stat.Type == unix.RAMFS_MAGIC
+	kind := fileSystemType(dir)
+	return os.Getenv(tmpfsAsDiskEnv) == "" && (kind == unix.TMPFS_MAGIC || kind == unix.RAMFS_MAGIC)
 }
 
 // ExistingParent returns dir, or the directory in which it would be created.
