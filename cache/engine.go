@@ -166,7 +166,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: tierOptions.JournalDir, SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
-		SpillKeepFree: spillKeepsFree, Now: opt.Clock, CountSlots: func() bool { return e.FormatLevel() >= formatLevel6 },
+		OnFull: e.announceFull, SpillKeepFree: spillKeepsFree, Now: opt.Clock, CountSlots: func() bool { return e.FormatLevel() >= formatLevel6 },
 	}, e.replay)
 	if err != nil {
 		return nil, err
@@ -255,8 +255,8 @@ func (e *Engine) pressed() bool {
 // MaxWriteBytes is the largest single write.
 func (e *Engine) MaxWriteBytes() int64 { return e.journal.MaxEntryBytes() }
 
-// JournalStalled is for how long the journal's device has not answered an operation; zero
-// when none is in progress.
+// JournalStalled is for how long the journal's device has not answered an operation, or has been
+// full; zero when the journal does not wait.
 func (e *Engine) JournalStalled() time.Duration { return e.journal.Stalled() }
 
 // JournalIdle returns the time since the journal's last write or sync ended.
@@ -374,6 +374,7 @@ func (e *Engine) Close(ctx context.Context) error {
 	}
 	followers := slices.Collect(maps.Values(e.followers))
 	e.mu.Unlock()
+	defer context.AfterFunc(ctx, e.journal.GiveUp)()
 	for _, f := range followers {
 		f.Close()
 	}

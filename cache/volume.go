@@ -467,7 +467,7 @@ func (v *Volume) isDegraded(lsn LSN) bool {
 // level below `object` does not need the store, but room.
 func (v *Volume) obstacle(level Level, objectErr string) string {
 	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter/2 {
-		return fmt.Sprintf("the journal device has been unresponsive for %s", stalled.Round(100*time.Millisecond))
+		return v.e.describeStall(stalled.Round(100 * time.Millisecond))
 	}
 	if short := v.shortfall.Load(); level == Quorum && short != nil {
 		return short.String()

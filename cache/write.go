@@ -102,7 +102,7 @@ func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Cl
 	}
 	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter {
 		v.contractUnmet(Local, v.local.get().LSN, false)
-		return nil, fmt.Errorf("the journal device has been unresponsive for %s: %w", stalled.Round(time.Second), ErrBusy)
+		return nil, fmt.Errorf("%s: %w", v.e.describeStall(stalled.Round(time.Second)), ErrBusy)
 	}
 	if v.e.space.fileDeleted.Load() {
 		return nil, fmt.Errorf("a file of the journal was deleted: %w", ErrBusy)

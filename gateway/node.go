@@ -313,7 +313,7 @@ func (n *Node) Again() <-chan struct{} { return n.again }
 
 // alive reports whether the node makes progress, for the service manager's watchdog: a
 // journal device that does not answer is no reason to live on.
-func (n *Node) alive() bool { return n.engine.JournalStalled() < n.super.Watchdog }
+func (n *Node) alive() bool { return n.engine.JournalHung() < n.super.Watchdog }
 
 // Metrics serves the node's metrics.
 func (n *Node) Metrics() http.Handler { return n.registry }

@@ -37,7 +37,7 @@ func (n *Node) withProbes(topology fleet.Topology, next http.Handler) http.Handl
 }
 
 func (n *Node) unhealthy() string {
-	if n.engine.JournalStalled() >= unhealthyAfter {
+	if n.engine.JournalHung() >= unhealthyAfter {
 		return "journal disk hung"
 	}
 	return ""

@@ -108,8 +108,8 @@ var mutants = []mutant{
 	{
 		name: "a batch of the journal is not synced",
 		file: "cache/journal/commit.go",
-		from: "took, err := j.timed(s.writer().SyncData)",
-		to:   "took, err := j.timed(func() error { return nil })",
+		from: "took, err = j.timed(s.writer().SyncData)",
+		to:   "took, err = j.timed(func() error { return nil })",
 		test: powerCut,
 	},
 	{

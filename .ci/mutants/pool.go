@@ -34,8 +34,8 @@ func init() {
 		{
 			name: "pool: a spare takes records before its name is durable",
 			file: "cache/journal/exchange.go",
-			from: "return s, fsys.SyncDir(j.opts.Dir)",
-			to:   "return s, nil",
+			from: "return fsys.SyncDir(j.opts.Dir)",
+			to:   "return nil",
 			test: test{pkg: "./cache/journal", run: "TestExchange"},
 		},
 		{

@@ -16,6 +16,8 @@ import (
 	"github.com/dgraph-io/badger/v4/options"
 	"github.com/google/uuid"
 	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // BadgerOptions configure a Badger store. The zero value is usable.
@@ -68,6 +70,7 @@ type Badger struct {
 
 	write      sync.Mutex  // guards what follows, and orders the batches
 	stopped    atomic.Bool // Badger could not open a file: it is of no use until it is opened again. Set with write held
+	full       atomic.Bool // failed only says that the disk was full: see resumeAfterFull. Set with write held
 	failed     error       // the first failed write
 	chain      []link      // the batches whose keys are kept, oldest first
 	chainBytes uint64      // their sum
@@ -106,6 +109,7 @@ func OpenBadger(dir string, o BadgerOptions) (*Badger, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("homemap: %w", err)
 	}
+	vfs.NoCopy(vfs.OS(), dir)
 	lock, err := lockDir(dir)
 	if err != nil {
 		return nil, err
@@ -184,7 +188,7 @@ func (s *Badger) enter() error {
 }
 
 // reopen closes a Badger that has stopped, and opens it again, if there are files for it. All that Apply has said to be durable is in its logs and tables, and
-// the batch that failed is not: it had not been begun.
+// the batch that failed is there whole or not at all.
 func (s *Badger) reopen() error {
 	s.open.Lock()
 	defer s.open.Unlock()
@@ -199,6 +203,9 @@ func (s *Badger) reopen() error {
 	if err := s.files(spareFiles); err != nil {
 		return err
 	}
+	if err := s.checkSpace(s.o.ReserveBytes / 4); err != nil { // closing writes the memtables
+		return err
+	}
 	if s.db != nil {
 		if err := s.db.Close(); err != nil {
 			s.o.Logger.Warn("home map store did not close cleanly; verifying and reopening it", "dir", s.dir, "err", err)
@@ -208,9 +215,26 @@ func (s *Badger) reopen() error {
 	if err := s.start(); err != nil {
 		return err
 	}
+	if s.full.Swap(false) {
+		s.failed = nil
+	}
 	s.stopped.Store(false)
-	s.o.Logger.Warn("home map store recovered from a failure to open a file", "dir", s.dir)
+	s.o.Logger.Warn("home map store recovered from a lack of file descriptors or disk space", "dir", s.dir)
 	return nil
+}
+
+// resumeAfterFull has Badger opened again once a disk that failed a write has room. Until then it
+// serves reads. An open view would make reads fail during the wait, so it delays this.
+func (s *Badger) resumeAfterFull() {
+	if s.full.Load() && s.views.Load() == 0 && s.CheckSpace(0) == nil {
+		s.open.RLock()
+		defer s.open.RUnlock()
+		s.write.Lock()
+		defer s.write.Unlock()
+		if s.full.Load() {
+			s.stopped.Store(true)
+		}
+	}
 }
 
 func lockDir(dir string) (*os.File, error) {
@@ -261,8 +285,8 @@ func Wipe(dir string) error {
 
 // system reports an error that says nothing about the files' content.
 func system(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EMFILE) ||
-		errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EROFS) || errors.Is(err, unix.EDQUOT)
+	return errors.Is(err, fs.ErrPermission) || vfs.IsFull(err) || errors.Is(err, unix.EMFILE) ||
+		errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM) || errors.Is(err, unix.EROFS)
 }
 
 // outOfFiles reports an error of Badger, which hides the causes of its errors but for their text, that is about file descriptors, of the process or of the machine.
@@ -450,7 +474,8 @@ func (s *Badger) recovered(read func() error) (err error) {
 			s.write.Lock()
 			defer s.write.Unlock()
 			switch {
-			case s.stopped.Load():
+			case s.stopped.Load() || s.full.Load():
+				s.stopped.Store(true)
 				err = errStopped
 			case s.failed != nil:
 				err = s.failed
@@ -612,11 +637,16 @@ func (s *Badger) writableLocked(urgent bool) error {
 func (s *Badger) CheckSpace(bytes int64) error { return s.checkSpace(s.o.ReserveBytes + bytes) }
 
 // failLocked ends writing after an error of Badger: for ever, or until it is opened again if all that was missing is a file descriptor. It needs one for a
-// new memtable, and that before it writes anything of a batch. The caller holds write.
+// new memtable, and that before it writes anything of a batch. The same goes for disk space. The caller holds write.
 func (s *Badger) failLocked(what string, err error) error {
 	if outOfFiles(err) {
 		s.stopped.Store(true)
 		return errStopped
+	}
+	if vfs.IsFull(err) {
+		s.full.Store(true)
+		s.failed = fmt.Errorf("%w: %s %s failed: %w", ErrNoSpace, what, s.dir, err)
+		return s.failed
 	}
 	s.failed = fmt.Errorf("homemap: %s %s failed; restart the gateway when its disk is repaired: %w", what, s.dir, err)
 	return s.failed

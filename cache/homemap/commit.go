@@ -74,6 +74,7 @@ func (q *commitQueue) take() []*commit {
 
 // writing calls f with the locks of a write held, if the store can be written.
 func (s *Badger) writing(urgent bool, f func() error) error {
+	s.resumeAfterFull()
 	if err := s.enter(); err != nil {
 		return err
 	}

@@ -18,8 +18,8 @@ var (
 	ErrDamaged = errors.New("homemap: store is damaged")
 	// ErrLocked: another process uses the store.
 	ErrLocked = errors.New("homemap: store is in use by another process")
-	// ErrNoSpace: the file system has less free space than the reserve. Nothing was
-	// written; the call may be repeated.
+	// ErrNoSpace: the file system has less free space than the reserve, and nothing was written.
+	// Or it filled up during the call, whose batch may then be there. The call may be repeated.
 	ErrNoSpace = errors.New("homemap: file system is below its reserve of free space")
 	// ErrClosed: the map or the store was closed.
 	ErrClosed = errors.New("homemap: closed")

@@ -237,12 +237,8 @@ func (j *Journal) commit(s *segment, h batchHeader) error {
 	j.iov = iov
 
 	bytes := int64(h.blocks()) * BlockSize
-	wrote, err := j.timed(func() error { return writeAll(s, iov, h.block, bytes) })
+	wrote, took, err := j.writeDurably(s, iov, h.block, bytes)
 	clear(iov)
-	if err != nil {
-		return err
-	}
-	took, err := j.timed(s.writer().SyncData)
 	if err != nil {
 		return err
 	}
@@ -420,9 +416,18 @@ func (j *Journal) activate(s *segment, generation, tail uint64) error {
 }
 
 func (j *Journal) writeSynced(s *segment, b []byte, block uint32) error {
-	if _, err := j.timed(func() error { return writeAll(s, [][]byte{b}, block, int64(len(b))) }); err != nil {
+	_, _, err := j.writeDurably(s, [][]byte{b}, block, int64(len(b)))
+	return err
+}
+
+// writeDurably writes and syncs, and returns how long each took. It waits while the disk is full.
+func (j *Journal) writeDurably(s *segment, iov [][]byte, block uint32, bytes int64) (wrote, took time.Duration, err error) {
+	step := func() (err error) {
+		if wrote, err = j.timed(func() error { return writeAll(s, iov, block, bytes) }); err == nil {
+			took, err = j.timed(s.writer().SyncData)
+		}
 		return err
 	}
-	_, err := j.timed(s.writer().SyncData)
-	return err
+	err = j.awaitRoom(step(), step)
+	return wrote, took, err
 }

@@ -6,8 +6,8 @@ import (
 )
 
 var (
-	// ErrFailed is returned for ever after the first failed write or sync of a segment. It wraps the cause. What was
-	// not reported as synced may or may not be found at the next Open.
+	// ErrFailed is returned for ever after the first failed write or sync of a segment, unless the disk is only full.
+	// It wraps the cause. What was not reported as synced may or may not be found at the next Open.
 	ErrFailed = errors.New("journal: device failed")
 	// ErrClosed is returned after Close.
 	ErrClosed = errors.New("journal: closed")

@@ -38,10 +38,13 @@ func (j *Journal) SetPool(p Pool) {
 func (j *Journal) offer(pool Pool, old *segment) (s *segment, err error) {
 	if s = old; pool != nil && old.former != 0 {
 		pool.Exchange(old.former, func(spare, kept string) bool {
-			_, err = j.timed(func() (err error) {
-				s, err = j.swap(old, spare, kept)
-				return err
+			_, _ = j.timed(func() error {
+				s = j.swap(old, spare, kept)
+				return nil
 			})
+			if s != old {
+				err = j.nameSlot(s.path)
+			}
 			return s != old
 		})
 	}
@@ -56,11 +59,12 @@ func (j *Journal) offer(pool Pool, old *segment) (s *segment, err error) {
 	return s, err
 }
 
-// swap replaces a slot's file. If that fails before the old file has lost its name, it returns old and
-// no error. After a crash, the slot has one of the files, or finishSwaps gives it the new one.
-func (j *Journal) swap(old *segment, spare, kept string) (s *segment, err error) {
+// swap gives a slot's file to the pool, and returns the spare, which nameSlot must then name. If that
+// fails it returns old. After a crash, the slot has one of the files, or finishSwaps gives it the new one.
+func (j *Journal) swap(old *segment, spare, kept string) (s *segment) {
 	fsys, incoming := j.opts.FS, old.path+incomingSuffix
-	if err = fsys.Rename(spare, incoming); err == nil {
+	err := fsys.Rename(spare, incoming)
+	if err == nil {
 		s, err = j.openSpare(old.slot, incoming)
 	}
 	if err == nil {
@@ -71,12 +75,31 @@ func (j *Journal) swap(old *segment, spare, kept string) (s *segment, err error)
 	if err != nil {
 		j.opts.Logger.Warn("cannot hand a journal segment to the read cache; its data is fetched from the bucket", "path", old.path, "err", err)
 		_, _ = fsys.Remove(spare), fsys.Remove(incoming) // the next start deals with a leftover
-		return old, nil
+		return old
 	}
-	if err := fsys.Rename(incoming, old.path); err != nil {
-		return s, err
+	return s
+}
+
+// nameSlot gives the incoming file its slot's name, durably. It waits while the disk is full.
+func (j *Journal) nameSlot(path string) error {
+	fsys, incoming, named := j.opts.FS, path+incomingSuffix, false
+	rename := func() error {
+		if named { // the sync has failed, so the next one needs a change of its own
+			if err := fsys.Rename(path, incoming); err != nil {
+				return err
+			}
+		}
+		err := fsys.Rename(incoming, path)
+		if named = err == nil; !named {
+			return err
+		}
+		return fsys.SyncDir(j.opts.Dir)
 	}
-	return s, fsys.SyncDir(j.opts.Dir)
+	step := func() error {
+		_, err := j.timed(rename)
+		return err
+	}
+	return j.awaitRoom(step(), step)
 }
 
 // openSpare refuses a file that another program has truncated, because Open would refuse the journal.

@@ -63,6 +63,9 @@ func TestExchange(t *testing.T) {
 						return nil
 					}
 					if cutPower(); op == c.op && strings.HasSuffix(name, c.file) {
+						if c.stopped {
+							return syscall.EIO // a full disk is waited for
+						}
 						return syscall.ENOSPC
 					}
 					return nil

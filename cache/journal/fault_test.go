@@ -104,7 +104,11 @@ func TestFaultAtEveryOperation(t *testing.T) {
 			hung.Stop()
 			what := fmt.Sprintf("%s at operation %d (%s)", name, at, failedOp)
 			sink.check(t)
-			if opened && (failedOp == vfs.OpWritev || failedOp == vfs.OpSyncData) && !errors.Is(err, ErrFailed) {
+			full := errors.Is(fault, syscall.ENOSPC)
+			if opened && full && errors.Is(err, ErrFailed) {
+				t.Errorf("%s: the journal has failed: %v", what, err)
+			}
+			if opened && !full && (failedOp == vfs.OpWritev || failedOp == vfs.OpSyncData) && !errors.Is(err, ErrFailed) {
 				t.Errorf("%s: run returned %v", what, err)
 			}
 			var got []replayed

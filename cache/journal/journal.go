@@ -23,7 +23,8 @@ type Journal struct {
 	base        time.Time     // of opStart
 	opStart     atomic.Int64  // nanoseconds since base at which the disk operation in progress began; 0: none
 	opEnd       atomic.Int64  // likewise, when the last one ended
-	stop        chan struct{} // closed by Close and by a failure: ends the making of segments
+	fullStart   atomic.Int64  // likewise, since when commits wait for room on the disk; 0: they do not
+	stop        chan struct{} // closed by Close, GiveUp and a failure: ends the making of segments, and waits for room
 	committer   chan struct{} // closed when the committer has returned
 	creating    sync.WaitGroup
 	kept        kept
@@ -166,7 +167,7 @@ func (j *Journal) Seal(ctx context.Context) error {
 }
 
 // Close commits what is queued, stops, and closes the files. Who waits in Reserve gets ErrClosed. It waits
-// for the disk operation in progress, however long that takes. Close is idempotent; it
+// for the disk operation in progress, however long that takes, but not for room on a full disk. Close is idempotent; it
 // returns the error that made the journal fail, if any.
 func (j *Journal) Close() error {
 	j.mu.Lock()
@@ -238,10 +239,14 @@ func (j *Journal) DeletedFile() string {
 	return ""
 }
 
-// Stalled returns how long the write or sync in progress has taken so far; 0 if none is in progress. Whoever
-// supervises the node decides from which duration on the device counts as failed.
-func (j *Journal) Stalled() time.Duration {
-	start := j.opStart.Load()
+// Stalled returns how long commits have waited for a write or sync, or for room on the disk; 0 if
+// they do not wait. The caller decides from which duration on the journal counts as unavailable.
+func (j *Journal) Stalled() time.Duration { return max(j.Hung(), j.since(j.fullStart.Load())) }
+
+// Hung returns how long the write or sync in progress has taken so far; 0 if none is in progress.
+func (j *Journal) Hung() time.Duration { return j.since(j.opStart.Load()) }
+
+func (j *Journal) since(start int64) time.Duration {
 	if start == 0 {
 		return 0
 	}
@@ -257,7 +262,7 @@ func (j *Journal) timed(op func() error) (time.Duration, error) {
 	j.opStart.Store(int64(start))
 	err := op()
 	j.opStart.Store(0)
-	end := time.Since(j.base)
+	end := max(start, time.Since(j.base))
 	j.opEnd.Store(int64(end))
 	return end - start, err
 }

@@ -50,6 +50,10 @@ type Options struct {
 	// that the newest is missing. It must not block. Default: never.
 	CountSlots func() bool
 
+	// OnFull is called with the error when commits have waited a second for room on the disk, and
+	// with nil when that wait ends. It must not block. Default: nothing.
+	OnFull func(err error)
+
 	Sink   Sink // required
 	Logger *slog.Logger
 	// Registerer gets the metrics; nil: none. They are unregistered by Close.
@@ -77,6 +81,9 @@ func (o *Options) EnsureDefaults() {
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.OnFull == nil {
+		o.OnFull = func(error) {}
 	}
 	if o.Now == nil {
 		o.Now = time.Now

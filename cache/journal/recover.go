@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // Open opens the journal in Options.Dir, or makes one, and calls replay for every record that is not released, in the
@@ -74,6 +76,7 @@ func (r *recovery) run() error {
 	if err := j.opts.FS.MkdirAll(j.opts.Dir, 0o700); err != nil {
 		return fmt.Errorf("journal: %w", err)
 	}
+	vfs.NoCopy(j.opts.FS, j.opts.Dir)
 	leftovers, err := r.openSlots()
 	if err != nil {
 		return err

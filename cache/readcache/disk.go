@@ -68,7 +68,8 @@ type Disk struct {
 	file, indexFile vfs.File
 	packsFile       vfs.File // nil until there are packs; the writer sets it under mu
 
-	up       atomic.Bool // changed under mu; the index must not be searched once it is false
+	up       atomic.Bool               // changed under mu; the index must not be searched once it is false
+	resumeAt atomic.Pointer[time.Time] // nothing is stored until then, because the disk was full
 	unsynced atomic.Bool
 	packing  atomic.Bool
 
@@ -144,10 +145,12 @@ func (d *Disk) open(size int64) error {
 		return err
 	}
 	d.file = f
+	vfs.NoCopy(d.fs, d.path)
 	if f, err = d.fs.OpenFile(d.path+".index", os.O_RDWR|os.O_CREATE, 0o600); err != nil {
 		return err
 	}
 	d.indexFile = f
+	vfs.NoCopy(d.fs, d.path+".index")
 	found, err := d.file.Size()
 	if err != nil {
 		return err
@@ -172,8 +175,22 @@ func (d *Disk) open(size int64) error {
 	return d.loadPacks()
 }
 
-// fail stops the use of the disk until the next start.
+// fullPause is how long nothing is stored after a write has found the disk full.
+const fullPause = 5 * time.Second
+
+func (d *Disk) paused() bool {
+	at := d.resumeAt.Load()
+	return at != nil && time.Now().Before(*at)
+}
+
+// fail stops the use of the disk until the next start. A full disk only pauses writes: what it has
+// lost is a miss (RC1).
 func (d *Disk) fail(err error) {
+	if vfs.IsFull(err) {
+		d.resumeAt.Store(new(time.Now().Add(fullPause)))
+		d.warnings.Do(func() { d.c.o.Logger.Warn("read cache pauses: its file system is full", "path", d.path, "err", err) })
+		return
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.up.Swap(false) {

@@ -266,17 +266,20 @@ func (d *Disk) apply(updates []update) {
 		case !d.Up():
 		case u.source >= discarded:
 			u.applyToIndex()
+		case d.paused():
+			d.c.stats.mediaSkipped.Inc()
 		default:
 			for n < len(updates) && updates[n].continues(&updates[n-1]) {
 				n++
 			}
 			if err := d.store(updates[:n]); err != nil {
+				u.v.forget(u.from, updates[n-1].to)
 				d.fail(err)
 			}
 		}
 		updates = updates[n:]
 	}
-	if d.Up() {
+	if d.Up() && !d.paused() {
 		if err := errors.Join(d.saveIndex(), d.savePacks()); err != nil {
 			d.fail(err)
 		}

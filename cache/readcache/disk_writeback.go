@@ -159,8 +159,9 @@ func (d *Disk) step(set *dirtySet, from uint32) (next uint32, ok bool) {
 	}
 	began := time.Now()
 	if err := vfs.WriteBack(d.file, d.endOf(after), d.endOf(to)-d.endOf(after)); err != nil {
-		d.fail(err)
-		return 0, false
+		if d.fail(err); !d.Up() {
+			return 0, false
+		}
 	}
 	d.mu.Lock()
 	slack := 1 - float64(set.blocks)/float64(set.urgent)

@@ -129,7 +129,8 @@ func (d *Disk) saveIndex() error {
 	x.changed = nil
 	d.mu.Unlock()
 	slices.Sort(pages)
-	for _, page := range pages {
+	pages = slices.Compact(pages)
+	for done, page := range pages {
 		d.mu.Lock()
 		x.isChanged[page] = false
 		for i := range uint32(pageBytes / sectorBytes) {
@@ -137,6 +138,9 @@ func (d *Disk) saveIndex() error {
 		}
 		d.mu.Unlock()
 		if _, err := d.indexFile.WriteAt(d.scratch[:], int64(page)*pageBytes); err != nil {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			x.isChanged[page], x.changed = true, append(x.changed, pages[done:]...) // for the next call
 			return err
 		}
 		d.unsynced.Store(true)

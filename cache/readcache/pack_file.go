@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/zeebo/xxh3"
 )
@@ -98,12 +99,19 @@ func (d *Disk) loadPacks() error {
 }
 
 // savePacks writes the records that changed. Only the writer calls it.
-func (d *Disk) savePacks() error {
+func (d *Disk) savePacks() (err error) {
 	p, record := &d.index.packed, d.scratch[:packBytes]
 	d.mu.Lock()
 	changed := p.changed
 	p.changed = nil
 	d.mu.Unlock()
+	defer func() {
+		if err != nil { // the next call writes them
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			p.changed = slices.Compact(slices.Sorted(slices.Values(append(p.changed, changed...))))
+		}
+	}()
 	if len(changed) > 0 && d.packsFile == nil {
 		f, err := d.fs.OpenFile(d.path+packsSuffix, os.O_RDWR|os.O_CREATE, 0o600)
 		if err != nil {

@@ -11,8 +11,7 @@
 //   - a directory made by MkdirAll survives once MkdirAll returned nil.
 //
 // After a failed SyncData or Sync nothing is known of the writes since the last good one,
-// and a later success says nothing about them: the file must not be used to acknowledge
-// anything any more.
+// and a later success says nothing about them unless they were written again in between.
 package vfs
 
 import (

@@ -269,7 +269,7 @@ func (f *File) commit(change func(*State) error) (State, error) {
 	defer f.mu.Unlock()
 	f.latest.Load().verify()
 	was := f.view()
-	if f.failed != nil {
+	if f.undoLocked(); f.failed != nil {
 		return was, f.failed
 	}
 	d, err := apply(&was, change)
@@ -304,10 +304,7 @@ func (f *File) replaceLocked(d *delta) error {
 		_ = f.fs.Remove(f.staged()) // otherwise the next start does
 		return fmt.Errorf("catalog: change not made: %w", err)
 	}
-	if err = f.fs.Rename(f.staged(), filepath.Join(f.dir, fileName)); err == nil {
-		err = f.fs.SyncDir(f.dir)
-	}
-	if err != nil {
+	if err := f.install(); err != nil {
 		f.failed = fmt.Errorf("%w: %w", ErrUncertain, err)
 		return f.failed
 	}
@@ -316,10 +313,30 @@ func (f *File) replaceLocked(d *delta) error {
 	return nil
 }
 
+// install makes the staged file the catalogue, durably.
+func (f *File) install() error {
+	if err := f.fs.Rename(f.staged(), filepath.Join(f.dir, fileName)); err != nil {
+		return err
+	}
+	return f.fs.SyncDir(f.dir)
+}
+
+// undoLocked ends the uncertainty that a full disk has caused, if there is room. It stores the
+// published catalogue again, which the failed change is no part of.
+func (f *File) undoLocked() {
+	if !vfs.IsFull(f.failed) {
+		return
+	}
+	if _, err := f.stageWhole(new(f.view())); err == nil && f.install() == nil {
+		f.current, f.previous, f.last, f.failed = written{}, written{}, nil, nil
+	}
+}
+
 // refresh waits for a change in progress.
 func (f *File) refresh() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	f.undoLocked()
 	return f.failed
 }
 

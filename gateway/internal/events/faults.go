@@ -25,6 +25,7 @@ var endedBy = map[string]string{
 	"disk_not_mounted":          "",
 	"event_file_failing":        "event_file_works",
 	"files_used_up":             "files_available",
+	"journal_disk_full":         "journal_disk_not_full",
 	"journal_file_deleted":      "",
 	"log_failing":               "log_works",
 	"master_key_unavailable":    "master_key_available",

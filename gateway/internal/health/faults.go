@@ -156,6 +156,13 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		f := e.locks(x, "The locks of old objects in bucket %s end soon, or have ended.", "Set bucket.extend_locks, or dismiss this notice if the locks need not last.")
 		f.Title, f.Severity, f.Action = "Locks are not extended", api.SeverityNotice, api.ActionDismiss
 		return f
+	case "journal_disk_full":
+		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
+			"The journal's disk is full on %s, so writes wait there.",
+			"Free disk space, or raise the quota. Do not delete the gateway's own files. Writes then resume without a restart.", "problem list --details",
+		})
+		f.Title, f.Severity = "Journal disk full", api.SeverityCritical
+		return f
 	case "journal_file_deleted":
 		f := ofNodes(api.ProblemNodeImpaired, x.Type, advice{
 			"A journal file was deleted on %s, so new writes are refused, and a restart would lose those that are not uploaded.",

@@ -35,6 +35,7 @@ var trackedEvents = map[string]struct {
 	"event_file_failing":        {api.ProblemNodeImpaired, "event_file_works"},
 	"log_failing":               {api.ProblemNodeImpaired, "log_works"},
 	"files_used_up":             {api.ProblemNodeImpaired, "files_available"},
+	"journal_disk_full":         {api.ProblemNodeImpaired, "journal_disk_not_full"},
 	"journal_file_deleted":      {api.ProblemNodeImpaired, ""},
 	"master_key_unavailable":    {api.ProblemNodeImpaired, "master_key_available"},
 	"memory_limit_low":          {api.ProblemNodeImpaired, ""},
