@@ -4,8 +4,8 @@
 # Validate with "isergate config check /etc/isergate/isergate.yaml". Keys marked (reload) take
 # effect on "systemctl reload isergate"; the others need a restart.
 #
-# The service may write only below /var/lib/isergate. Add any other directory named here to
-# ReadWritePaths= with "systemctl edit isergate".
+# The service may write only below /var/lib/isergate, and to the directories given to "isergate init".
+# After naming another directory here, run "isergate doctor", which prints the steps that it needs.
 
 # What commands, events and the dashboard call this node. The default is the host name.
 #name: gw1

@@ -28,7 +28,10 @@ umask: 0o022
 contents:
   - {src: tree/isergate, dst: /usr/bin/isergate}
   - {dst: /etc/isergate, type: dir}
-  - {src: tree/deploy/isergate.yaml, dst: /etc/isergate/isergate.yaml, type: config|noreplace}
+  # postinstall copies the sample. As a conffile, which init replaces, it would make upgrades ask.
+  - {src: tree/deploy/isergate.yaml, dst: /usr/share/isergate/isergate.yaml}
+  # Up to 0.5.0 the rpm had this file. An upgrade would remove it if the new package did not list it.
+  - {dst: /etc/isergate/isergate.yaml, type: ghost, packager: rpm, file_info: {mode: 0o644}}
   - {src: tree/deploy/systemd/isergate.service, dst: /usr/lib/systemd/system/isergate.service}
   - {src: tree/deploy/systemd/isergate.sysusers, dst: /usr/lib/sysusers.d/isergate.conf}
   - {src: tree/man/*, dst: /usr/share/man/man1/}
