@@ -35,6 +35,7 @@ require (
 	k8s.io/kubelet v0.37.2
 	k8s.io/mount-utils v0.37.2
 	k8s.io/utils v0.0.0-20261203222508-229abab9d2c4
+	kernel.org/pub/linux/libs/security/libcap/psx v1.2.78
 )
 
 require (
