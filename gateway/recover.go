@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache"
@@ -122,7 +123,11 @@ func ownDir(dir string) error {
 	if err != nil {
 		return api.Errorf(api.CodeNotFound, "data directory: %w", err)
 	}
-	if s, ok := info.Sys().(*syscall.Stat_t); ok && int(s.Uid) != os.Geteuid() {
+	creator, err := unix.SetfsuidRetUid(-1) // the owner of new files, whom root can choose; this changes nothing
+	if err != nil {
+		creator = os.Geteuid()
+	}
+	if s, ok := info.Sys().(*syscall.Stat_t); ok && int(s.Uid) != creator {
 		return api.Errorf(api.CodeConflict, "%s belongs to the user with the ID %d: run this command as that user, like the gateway", dir, s.Uid)
 	}
 	return nil

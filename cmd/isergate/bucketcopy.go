@@ -29,6 +29,7 @@ volumes includes the site's record, for "isergate recovery rebuild".
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			job.From, job.To = args[0], args[1]
+			defer c.createAsBucketOwner(job.To)()
 			stop := c.meter(func() reading {
 				if done, total := job.Progress(); done < total {
 					return reading{text: fmt.Sprintf("copy: %s of %s", size(done), size(total)), done: done, left: total - done, unit: "bytes"}

@@ -47,6 +47,7 @@ the standby of a site that still reports it.`,
 			if err := c.refuseListed(ctx, job.URL, job.UUID); err != nil {
 				return err
 			}
+			defer c.createAsBucketOwner(job.URL)()
 			stop := c.progress(func() string { return "purge: deleting objects" })
 			done, err := job.Run(ctx)
 			stop()

@@ -25,7 +25,7 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			if args[0] == "" {
 				return api.Errorf(api.CodeInvalid, "the file name is empty")
 			}
-			settings, err := config.Load(args[0], config.Flags{})
+			settings, err := loadConfig(args[0], config.Flags{})
 			if err == nil {
 				err = gateway.CheckConfig(settings)
 			}

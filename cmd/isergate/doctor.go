@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,7 +28,8 @@ func (c *cli) doctor() *cobra.Command {
 		Use: "doctor", Short: "Check limits, disks, bucket, clock and peers, and suggest remedies", Args: cobra.NoArgs,
 		Long: `Check resource limits, disk space and sync latency, the bucket, the clock, and the problems and
 peers of a running gateway. Run it on the gateway's machine, before the first start or at any
-later time.
+later time. It also checks that the gateway's user, and the unit of the installed service, can use
+the directories and keys.
 
 The exit status is 1 if a check has the result "failed", and otherwise 0. A problem of
 severity critical or warning is "failed", and a notice has the result "warning".
@@ -56,8 +58,10 @@ A gateway that is not running is "skipped", so monitor its health with "isergate
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		stopped := slices.ContainsFunc(found, func(f doctor.Finding) bool { return f.Check == "gateway" && f.Result == doctor.Skipped })
+		skipped := slices.IndexFunc(found, func(f doctor.Finding) bool { return f.Check == "gateway" && f.Result == doctor.Skipped })
+		stopped := skipped >= 0
 		if stopped { // a running gateway reports its certificates itself
+			found[skipped].Remedy = cmp.Or(c.startAdvice("unix:"+settings.API.Socket), found[skipped].Remedy)
 			for _, text := range gateway.CertificateWarnings(settings) {
 				found = append(found, doctor.Finding{Check: "certificate", Result: doctor.Warning, Detail: text, Remedy: "see credential_expiring in the runbook"})
 			}
@@ -91,14 +95,14 @@ func printFindings(w io.Writer, found []doctor.Finding) {
 
 // doctorConfig returns the configuration to examine. That of a running gateway counts, because it
 // includes the flags of "serve" and no later edits of the file. It also returns findings about such
-// edits. With strict, it refuses to examine another gateway in place of a stopped one.
+// edits and about the rights of the gateway's user. With strict, it refuses to examine another gateway in place of a stopped one.
 func (c *cli) doctorConfig(ctx context.Context, file, dataDir string, strict bool) (_ config.Config, edits []doctor.Finding, _ error) {
 	socket, local := strings.CutPrefix(c.api, "unix:")
 	if !local {
 		return config.Config{}, nil, fmt.Errorf("cannot examine %s remotely: run doctor on that machine, or use \"isergate status --check\"", c.api)
 	}
 	named := file != "" || dataDir != ""
-	if text, err := os.ReadFile(packagedConfig); !named && err == nil && (c.packaged() || c.apiGiven() && socket == packagedSocket(text)) {
+	if !named && (c.packaged() || c.apiGiven() && installed() && c.api == serviceAddress()) {
 		file = packagedConfig
 	} else if !named && c.apiGiven() {
 		dataDir = filepath.Dir(socket) // where a socket is by default
@@ -113,7 +117,7 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string, strict boo
 	if dataDir != "" {
 		flags.DataDir = &dataDir
 	}
-	settings, err := config.Load(file, flags)
+	settings, err := loadConfig(file, flags)
 	if err != nil {
 		return settings, nil, err
 	}
@@ -131,17 +135,36 @@ func (c *cli) doctorConfig(ctx context.Context, file, dataDir string, strict boo
 			c.warn("%v; examining the gateway at %s", mismatch, c.api)
 		}
 	}
+	examined := settings // the next start uses the file
+	if found && file != packagedConfig {
+		examined = running
+	}
+	edits = checkRightsInTime(ctx, &examined, file == packagedConfig, found)
 	if !found {
-		return settings, nil, nil
+		return settings, edits, nil
 	}
 	// For an older release, running is derived from settings, and Run reports its warnings.
 	if file != "" && sameFile(running.DataDir, settings.DataDir) && running.Warnings() == nil {
-		edits = doctor.UnmovedJournal(&settings)
+		edits = append(edits, doctor.UnmovedJournal(&settings)...)
 	}
 	if running.Encryption.KeyCommand == config.Redacted && settings.Encryption.KeyCommand != "" {
 		running.Encryption = settings.Encryption
 	}
 	return running, edits, nil
+}
+
+// checkRightsInTime leaves a hung disk to the check of the disks.
+func checkRightsInTime(ctx context.Context, settings *config.Config, packaged, running bool) []doctor.Finding {
+	done := make(chan []doctor.Finding, 1)
+	go func() { done <- checkRights(settings, packaged, running) }()
+	ctx, cancel := context.WithTimeout(ctx, doctor.Timeout)
+	defer cancel()
+	select {
+	case found := <-done:
+		return found
+	case <-ctx.Done():
+		return []doctor.Finding{{Check: "permissions", Result: doctor.Skipped, Detail: fmt.Sprintf("no answer within %v", doctor.Timeout)}}
+	}
 }
 
 func sameFile(a, b string) bool {

@@ -42,7 +42,7 @@ func (c *cli) exercise(ctx context.Context, file, dataDir string, o exercise.Opt
 		if o.Machine = append(doctor.Run(ctx, &settings), edits...); ctx.Err() != nil {
 			return ctx.Err()
 		}
-		connect = func() (*api.Client, error) { return api.NewClient("unix:"+settings.API.Socket, api.ClientOptions{}) }
+		connect = func() (*api.Client, error) { return c.newClient("unix:"+settings.API.Socket, api.ClientOptions{}) }
 	}
 	node, err := connect()
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/service"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -42,6 +43,7 @@ type setup struct {
 	shared  gateway.SiteSetup // empty for the first node of a new site
 	origin  string            // of shared
 	created []string
+	machine service.Preparation
 	priced  string // where the prices come from
 }
 
@@ -70,7 +72,10 @@ With --join, it fetches the settings and keys from a running node, and joins its
 With --bucket and --key-file, it reads those of a lost site from the bucket, for "isergate recovery rebuild".
 Without these flags, it asks. It refuses to set up a new site in the bucket prefix of another.
 
-It also records the mount points of the directories: the node does not start while one is unmounted.
+For the installed service, it creates the directories, gives them to the service's user, and writes a
+systemd drop-in for those outside /var/lib/isergate. It also records their mount points: the node does
+not start while one is unmounted.
+
 If a check fails, it leaves no files. It overwrites nothing: existing keys are used, and the package's
 unused sample is renamed.`,
 		Example: `  isergate init --address 10.0.0.1 --bucket 's3://my-bucket/site1?region=eu-central-1' --set memory=4GiB
@@ -97,6 +102,7 @@ unused sample is renamed.`,
 			for _, path := range s.created {
 				_ = os.Remove(path)
 			}
+			s.machine.Undo()
 			if asks {
 				c.note("to retry with the same answers, run: %s", s.commandLine())
 			}
@@ -108,7 +114,7 @@ unused sample is renamed.`,
 }
 
 func (c *cli) newSetup(flags *pflag.FlagSet) *setup {
-	s := &setup{cli: c, flags: flags, ports: map[string]*uint16{}}
+	s := &setup{cli: c, flags: flags, ports: map[string]*uint16{}, machine: service.Preparation{Note: c.note, Warn: c.warn}}
 	flags.StringVar(&s.dir, "dir", filepath.Dir(packagedConfig), "directory to write to")
 	flags.StringVar(&s.join, "join", "", "for a further node: a `TOKEN` of \"isergate cluster token --keys\", or - to read it from standard input")
 	flags.StringVar(&s.replace, "replace", "", "with --join: take the name, zone and role of this dead `NODE`, and remove it")
@@ -178,8 +184,12 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	if err := s.checkFlags(); err != nil {
 		return api.Errorf(api.CodeInvalid, "%w", err)
 	}
+	isNew := !exists(s.dir)
 	if err := os.MkdirAll(s.dir, 0o755); err != nil || unix.Access(s.dir, unix.W_OK) != nil {
 		return fmt.Errorf("cannot write to %s: run as root, or use another --dir", s.dir)
+	}
+	if isNew && file == packagedConfig {
+		_ = os.Chmod(s.dir, 0o755) // against a strict umask; prepareService reports a failure
 	}
 	if err := s.fetchShared(ctx, stdin); err != nil {
 		return err
@@ -197,6 +207,11 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	if err := s.writeSecrets(&settings); err != nil {
 		return err
 	}
+	if file == packagedConfig {
+		if err := s.machine.CreateDirectories(&settings); err != nil {
+			return err
+		}
+	}
 	if err := s.checkMachine(ctx, &settings, file); err != nil {
 		return err
 	}
@@ -206,12 +221,30 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	if err := s.ensure("isergate.yaml"+config.MountsSuffix, gateway.MountsFileText(&settings), 0o644); err != nil {
 		return err
 	}
+	if file == packagedConfig {
+		if err := s.prepareService(&settings); err != nil {
+			return fmt.Errorf("nothing was configured: %w", err)
+		}
+	}
 	if unusedSample(file) && !exists(file+".sample") {
 		if err := os.Rename(file, file+".sample"); err != nil {
 			return err
 		}
 	}
 	return s.create("isergate.yaml", text, groupReadable)
+}
+
+// prepareService gives the service its directories, and warns of what it still lacks.
+func (s *setup) prepareService(settings *config.Config) error {
+	if err := s.machine.Grant(settings); err != nil {
+		return err
+	}
+	for _, f := range checkRights(settings, true, false) {
+		if f.Result == doctor.Failed || f.Result == doctor.Warning {
+			s.warn("the service cannot start yet: %s: %s", f.Detail, f.Remedy)
+		}
+	}
+	return nil
 }
 
 // fetchShared gets the site's settings for --join and --from.
@@ -304,11 +337,6 @@ func (s *setup) checkMachine(ctx context.Context, settings *config.Config, file 
 	}
 	if err := gateway.CheckConfig(*settings); err != nil {
 		return err
-	}
-	for _, dir := range []string{settings.DataDir, settings.Cache.JournalDir, settings.Cache.ReadCacheDir} {
-		if file == packagedConfig && dir != "" && !strings.HasPrefix(dir+"/", packagedHome+"/") {
-			s.warn(`give %s to user isergate, and add it to ReadWritePaths= with "systemctl edit isergate"`, dir)
-		}
 	}
 	if s.join != "" && exists(filepath.Join(settings.DataDir, "catalog")) {
 		s.warn(`%s has been used before. The node joins only if it has no volumes and was never a member; otherwise give it an empty directory`, settings.DataDir)

@@ -101,6 +101,8 @@ type cli struct {
 	api       string
 	nameOf    func(node string) string // set while a command talks to a gateway
 	apiGiven  func() bool              // by a flag or the environment
+	toService func() bool              // see packaged
+	inspects  bool                     // the command changes nothing
 	tokenFile string
 	caFile    string
 	output    string
@@ -183,17 +185,18 @@ func (c *cli) connect() (*api.Client, error) {
 		}
 		token = text
 	}
-	return api.NewClient(c.address(), api.ClientOptions{Token: cleanToken(token), CAFile: c.caFile})
+	return c.newClient(c.address(), api.ClientOptions{Token: cleanToken(token), CAFile: c.caFile})
 }
 
 // command is the whole command line.
 func (c *cli) command() *cobra.Command {
 	root := &cobra.Command{
-		Use:           "isergate",
-		Short:         "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache backed by an S3 bucket",
-		Version:       programVersion(),
-		SilenceErrors: true,
-		SilenceUsage:  true,
+		Use:              "isergate",
+		Short:            "A storage gateway: iSCSI and iSER LUNs from a crash-safe write-back cache backed by an S3 bucket",
+		Version:          programVersion(),
+		SilenceErrors:    true,
+		SilenceUsage:     true,
+		PersistentPreRun: c.noteCommand,
 	}
 	root.SetVersionTemplate("isergate {{.Version}}\n")
 	address := cmp.Or(os.Getenv("ISERGATE_API"), defaultAPI)
@@ -211,7 +214,7 @@ func (c *cli) command() *cobra.Command {
 	root.AddCommand(c.host())
 	root.Long = "isergate serves disks to hosts over iSCSI and iSER, and keeps their data in an S3 bucket.\n\n" + dailyHelp(root) + `
 "isergate serve" runs the gateway; the other commands talk to a running one: the one that
---api names, else the one in ./isergate-data, else the installed service.`
+--api names, else one that runs in ./isergate-data, else the installed service.`
 	c.completions(root)
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {

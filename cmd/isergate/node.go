@@ -146,6 +146,7 @@ func (c *cli) bucket() *cobra.Command {
 		Long: "List the volumes of a bucket, without a gateway and without changing anything.\n\n" + pastHelp,
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
+			defer c.createAsBucketOwner(args[0])() // opening a directory restores its missing folders
 			var read gateway.ReadSoFar
 			stop := c.meter(func() reading { return reading{text: inspected(&read), done: read.Bytes.Load(), unit: "bytes"} })
 			volumes, err := gateway.InspectBucketAt(ctx, args[0], at, verify, &read, keys)

@@ -67,6 +67,7 @@ rebuild would fail or leave anything out.
 		RunE: c.does(func(ctx context.Context, args []string) error {
 			c.defaultToServiceEnvironment()
 			drill.URL = args[0]
+			defer c.createAsBucketOwner(drill.URL)() // opening a directory restores its missing folders
 			stop := c.meter(func() reading {
 				done, total := drill.Progress()
 				return reading{text: fmt.Sprintf("drill: %d of %d volumes", done, total), done: done, left: total - done, unit: "volumes"}

@@ -22,21 +22,26 @@ import (
 )
 
 // stoppedNode adds the flags that name a gateway which does not run, and returns what reads them.
-func (c *cli) stoppedNode(cmd *cobra.Command) func() (gateway.Options, error) {
+// Until its caller calls done, new files belong to that gateway's user.
+func (c *cli) stoppedNode(cmd *cobra.Command) func() (_ gateway.Options, done func(), _ error) {
 	var file, dataDir string
 	cmd.Flags().StringVar(&file, "config", "", "configuration file of the gateway")
 	cmd.Flags().StringVar(&dataDir, "data-dir", "", "data directory of the gateway (default ./"+config.DefaultDataDir+")")
-	return func() (gateway.Options, error) {
+	return func() (gateway.Options, func(), error) {
+		if file == "" && dataDir == "" && !exists(config.DefaultDataDir) && installed() {
+			return gateway.Options{}, nil, api.Errorf(api.CodeNotFound, "./%s does not exist: for the installed service, add --config %s", config.DefaultDataDir, packagedConfig)
+		}
 		c.defaultToServiceEnvironment()
 		var f config.Flags
 		if dataDir != "" {
 			f.DataDir = &dataDir
 		}
-		settings, err := config.Load(file, f)
+		settings, err := loadConfig(file, f)
 		if err != nil {
-			return gateway.Options{}, api.Errorf(api.CodeInvalid, "%w", err)
+			return gateway.Options{}, nil, api.Errorf(api.CodeInvalid, "%w", err)
 		}
-		return gateway.Options{Config: settings, Logger: slog.New(slog.NewTextHandler(c.stderr, &slog.HandlerOptions{Level: slog.LevelError}))}, nil
+		log := slog.New(slog.NewTextHandler(c.stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+		return gateway.Options{Config: settings, Logger: log}, c.createAsOwner(&settings, file), nil
 	}
 }
 
@@ -56,10 +61,11 @@ on another node. The other nodes then leave the old cluster ("isergate cluster l
 	cmd.Flags().StringVar(&save, "save", "", "only save this node's state to a file, for the node that runs the recovery")
 	cmd.Flags().BoolVar(&yes, "yes", false, "perform the recovery")
 	cmd.RunE = c.does(func(ctx context.Context, args []string) error {
-		o, err := options()
+		o, done, err := options()
 		if err != nil {
 			return err
 		}
+		defer done()
 		if save != "" {
 			if yes || len(args) > 0 {
 				return api.Errorf(api.CodeInvalid, "--save FILE cannot be combined with --yes or other files")
@@ -161,10 +167,11 @@ Use this after the cluster was recovered without the node, or when its Raft log 
 	}
 	options := c.stoppedNode(cmd)
 	cmd.RunE = c.does(func(context.Context, []string) error {
-		o, err := options()
+		o, done, err := options()
 		if err != nil {
 			return err
 		}
+		defer done()
 		kept, err := gateway.LeaveCluster(o)
 		if err != nil {
 			return err

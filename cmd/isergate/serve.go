@@ -42,6 +42,9 @@ Without a configuration it keeps its data and an embedded bucket in ./isergate-d
 listens on 127.0.0.1:3260. Flags override the configuration file. The first signal stops it
 cleanly: all acknowledged writes are in the journal or the bucket. The second one stops it at once.
 
+Start an installed service with "systemctl start isergate" instead. If root runs the gateway in another
+user's data directory, the files that it creates belong to that user.
+
 A portal serves iSCSI over TCP and iSER over iWARP at the same port; the initiator chooses (with the
 kernel's: iscsiadm -I iser). transport=tcp or transport=iser restricts a portal to one of them.
 It also serves iSER on RoCE and InfiniBand adapters that have its address. provider=verbs requires
@@ -76,7 +79,7 @@ an adapter, and provider=iwarp uses none.`,
 		if sameFile(file, packagedConfig) && os.Getenv("INVOCATION_ID") == "" { // started by hand, not by systemd
 			c.defaultToServiceEnvironment()
 		}
-		load := func() (config.Config, error) { return config.Load(file, f) }
+		load := func() (config.Config, error) { return loadConfig(file, f) }
 		settings, err := load()
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
@@ -86,6 +89,10 @@ an adapter, and provider=iwarp uses none.`,
 				return api.Errorf(api.CodeInvalid, "--cluster-peers: invalid address %q: use HOST:PORT, separated by commas", address)
 			}
 		}
+		if file == "" && dataDir == "" {
+			c.warnOfService()
+		}
+		defer c.createAsOwner(&settings, file)()
 		return c.serveNode(ctx, settings, clusterPeers, load)
 	})
 	return cmd
@@ -111,8 +118,9 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, clusterPeer
 			return nil // stopped while it was starting
 		}
 		if err != nil {
-			return err
+			return explainStart(err, &settings)
 		}
+		go logLackingRights(log, settings)
 		if settings.Demo {
 			if err := node.PrintDemo(c.stdout, self(), clientFlags(settings.API.Socket)); err != nil {
 				log.Warn("the demo's commands could not be printed", "err", err)

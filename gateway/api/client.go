@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -44,6 +45,7 @@ type Client struct {
 	stale   atomic.Bool
 
 	failover *failover // if set, it sends the requests
+	advice   func(cause error) string
 }
 
 var _ Service = (*Client)(nil)
@@ -106,6 +108,17 @@ func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *C
 		MaxIdleConnsPerHost: 8,               // an import writes in parallel
 		IdleConnTimeout:     2 * time.Second, // less than a machine takes to restart and forget the connection
 	}}}
+}
+
+// SetAdvice replaces the remedy in the error for a socket at which nothing listens, or that this
+// user may not open. If advice returns "", the usual remedy stays. Call it before the first request.
+func (c *Client) SetAdvice(advice func(cause error) string) { c.advice = advice }
+
+func (c *Client) remedy(cause error, usual string) string {
+	if c.advice == nil {
+		return usual
+	}
+	return cmp.Or(c.advice(cause), usual)
 }
 
 // Unreachable reports whether err means that no node answered at the address.
@@ -229,9 +242,10 @@ func (c *Client) unreached(err error) error {
 	case Unreachable(err) && strings.HasPrefix(c.address, "https:"):
 		return Errorf(CodeUnavailable, "no gateway is reachable at %s: check that it runs, and that this is its api.listen address (%w)", c.address, err)
 	case Unreachable(err):
-		return Errorf(CodeUnavailable, "no gateway is reachable at %s: start one with \"isergate serve\", or name its socket with --api unix:PATH (%w)", c.address, err)
+		return Errorf(CodeUnavailable, "no gateway is reachable at %s: %s (%w)", c.address,
+			c.remedy(err, `start one with "isergate serve", or name its socket with --api unix:PATH`), err)
 	case errors.Is(err, fs.ErrPermission):
-		return Errorf(CodeDenied, "%s: permission denied: run as the user that runs the gateway (%w)", c.address, err)
+		return Errorf(CodeDenied, "%s: permission denied: %s (%w)", c.address, c.remedy(err, "run as the user that runs the gateway, or with sudo"), err)
 	}
 	return Errorf(CodeUnavailable, "%s: %w", c.address, err)
 }
