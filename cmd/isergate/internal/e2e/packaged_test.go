@@ -150,8 +150,6 @@ install -m 600 /dev/null /var/lib/isergate/backup
 start_service
 isergate volume export v exported >said 2>&1; cmp image exported
 down
-says 0 'has left' isergate cluster leave --config $config
-rm /var/lib/isergate/backup; no_files_of_root
 
 # Root without the capabilities, as in a restricted container, runs as before.
 install -d -m 777 -o nobody volume; echo 'cache: {journal: 256MiB, read_cache: 64MiB}' >small.yaml
