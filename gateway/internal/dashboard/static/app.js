@@ -16,7 +16,8 @@ go to [Disaster recovery](recover/disaster-recovery.md).
 
 | Symptom | What to check |
 |---|---|
-| The service does not start | Run \`journalctl -u isergate\` and \`isergate doctor\`. See [Damaged data directory](recover/disaster-recovery.md#damaged-data-directory). |
+| A command reaches no gateway | Run it with \`sudo\`. The error says whether the service is stopped, failed or not set up. Start it with \`systemctl start isergate\`, not with \`isergate serve\`. |
+| The service does not start | Run \`journalctl -u isergate\` and \`sudo isergate doctor\`. After "permission denied" or "read-only file system", \`doctor\` prints the \`chown\` command or the [unit's missing setting](start/installation.md#systemd). Otherwise see [Damaged data directory](recover/disaster-recovery.md#damaged-data-directory). |
 | A host cannot log in | Run \`isergate session refused\`. If it is empty, check the firewall, the [portal](hosts/initiators.md#portals), which defaults to loopback, and the [session limits](hosts/initiators.md#limits). |
 | Disks are missing after a reboot | A discovery may have [erased the login settings](hosts/initiators.md#linux). |
 | A new LUN is missing or gives I/O errors | [Register and scan it](hosts/initiators.md#multipath), or remove the [stale device](hosts/initiators.md#reused-lun-numbers). |
