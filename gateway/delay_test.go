@@ -386,7 +386,7 @@ func TestRebuildRefusesANodeWithoutTheSitesGuards(t *testing.T) {
 	for lacking, refusal := range map[string]string{"delay": "deletion_delay: 2m", "authority": "certificate authority", "nothing": ""} {
 		runWorld(t, 1, func(w *simWorld) {
 			t, bucket, file := w.t, w.newBucket("first"), w.t.TempDir()+"/authority.key"
-			authority, err := sitesetup.NewAuthority(time.Now())
+			authority, err := sitesetup.NewAuthority()
 			noError(t, errors.Join(err, os.WriteFile(file, authority, 0o600)))
 			newSite := func(name, lacking string) *worldSite {
 				o := sharedKey

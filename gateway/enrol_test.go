@@ -277,7 +277,7 @@ func TestCertificateRenewsItself(t *testing.T) {
 			return filepath.Join(dir, name)
 		}
 		issued := time.Now().AddDate(0, 0, -243).Add(-7*time.Hour - 55*time.Minute) // the certificate is due in five minutes
-		secret, err := sitesetup.NewAuthority(issued)
+		secret, err := sitesetup.NewAuthority()
 		noError(t, err)
 		authority, err := sitesetup.ParseAuthority(secret)
 		noError(t, err)

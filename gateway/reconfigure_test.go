@@ -10,7 +10,6 @@ import (
 	"reflect"
 	"strings"
 	"testing"
-	"time"
 
 	"go.yaml.in/yaml/v3"
 
@@ -24,7 +23,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	dir, own, seen := t.TempDir(), ownNet(t), map[string]bool{}
 	noError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
-	authority, err := sitesetup.NewAuthority(time.Now())
+	authority, err := sitesetup.NewAuthority()
 	noError(t, err)
 	noError(t, os.WriteFile(dir+"/authority.key", authority, 0o600))
 	noError(t, os.Mkdir(dir+"/j", 0o700))

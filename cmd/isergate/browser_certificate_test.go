@@ -23,7 +23,7 @@ func TestBrowserCertificate(t *testing.T) {
 	}
 	newSite := func() (keyFile string) {
 		keyFile = t.TempDir() + "/authority.key"
-		must(nil, os.WriteFile(keyFile, must(sitesetup.NewAuthority(time.Now())), 0o600))
+		must(nil, os.WriteFile(keyFile, must(sitesetup.NewAuthority()), 0o600))
 		return keyFile
 	}
 	serve := func(keyFile, name string) (address string) {

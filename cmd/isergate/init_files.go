@@ -148,7 +148,7 @@ func (s *setup) newSecret(name string) ([]byte, error) {
 		if s.origin != "" {
 			s.warn("%s has no certificate authority, so this node gets a new one: add its ca.pem to the certificates that clients trust", s.origin)
 		}
-		return sitesetup.NewAuthority(time.Now())
+		return sitesetup.NewAuthority()
 	}
 	return nil, fmt.Errorf("%s is missing: create it first", s.path(name))
 }

@@ -62,7 +62,7 @@ func encodeChain(chain ...[]byte) (text []byte) {
 
 // NewAuthority returns the key and the certificate of a new authority, as one PEM file. Its dates
 // are fixed, because clients keep it, and the clock may be wrong now.
-func NewAuthority(time.Time) ([]byte, error) {
+func NewAuthority() ([]byte, error) {
 	text, err := NewKey()
 	if err != nil {
 		return nil, err

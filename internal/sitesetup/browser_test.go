@@ -4,12 +4,11 @@ import (
 	"crypto/x509"
 	"slices"
 	"testing"
-	"time"
 )
 
 func TestBrowserCertificateVouchesOnlyForItsNodes(t *testing.T) {
-	now, key := time.Now(), must(parseKey(must(NewKey())))
-	site := must(ParseAuthority(must(NewAuthority(now))))
+	key := must(parseKey(must(NewKey())))
+	site := must(ParseAuthority(must(NewAuthority())))
 	issue := func(names ...string) *x509.Certificate { return must(site.issue(key, names, always, forever)).Leaf }
 	// Nodes send the unconstrained certificate along, which must not lift the constraints.
 	sent := x509.NewCertPool()

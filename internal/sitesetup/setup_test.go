@@ -77,7 +77,7 @@ func FuzzAssign(f *testing.F) {
 
 func TestRenew(t *testing.T) {
 	now, key := time.Now(), must(NewKey())
-	site, other := must(ParseAuthority(must(NewAuthority(now.AddDate(-2, 0, 0))))), must(ParseAuthority(must(NewAuthority(now))))
+	site, other := must(ParseAuthority(must(NewAuthority()))), must(ParseAuthority(must(NewAuthority())))
 	issued := func(a *Authority, at time.Time) tls.Certificate {
 		return must(tls.X509KeyPair(must(a.Issue(key, []string{"10.0.0.1", "gw1", "no host", ""}, at)), key))
 	}
@@ -116,7 +116,7 @@ func TestRenew(t *testing.T) {
 
 func TestAPICertificateIsValidAtAnyDate(t *testing.T) {
 	wrong, key := time.Now().AddDate(0, 0, 400), must(NewKey())
-	site := must(ParseAuthority(must(NewAuthority(wrong))))
+	site := must(ParseAuthority(must(NewAuthority())))
 	served := must(site.Undate(must(tls.X509KeyPair(must(site.Issue(key, []string{"gw1"}, wrong)), key)), nil))
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(site.Certificate())
@@ -128,7 +128,7 @@ func TestAPICertificateIsValidAtAnyDate(t *testing.T) {
 	if again := must(site.Undate(served, []string{"gw1"})); again.Leaf != served.Leaf {
 		t.Error("it is replaced again")
 	}
-	other := must(ParseAuthority(must(NewAuthority(wrong))))
+	other := must(ParseAuthority(must(NewAuthority())))
 	foreign := must(tls.X509KeyPair(must(other.Issue(key, []string{"gw1"}, wrong)), key))
 	if must(site.Undate(foreign, nil)).Leaf != foreign.Leaf {
 		t.Error("another issuer's certificate is replaced")
