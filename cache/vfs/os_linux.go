@@ -13,6 +13,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/internal/simsync"
 )
 
 // OS returns the file system of the machine.
@@ -101,6 +103,7 @@ func (osFS) SyncDir(dir string) error {
 		return err
 	}
 	err = d.Sync()
+	simsync.Done(dir)
 	if cerr := d.Close(); err == nil {
 		err = cerr
 	}
@@ -145,8 +148,12 @@ type osFile struct {
 
 func (f *osFile) ReadAt(p []byte, off int64) (int, error)  { return f.f.ReadAt(p, off) }
 func (f *osFile) WriteAt(p []byte, off int64) (int, error) { return f.f.WriteAt(p, off) }
-func (f *osFile) Sync() error                              { return f.f.Sync() }
 func (f *osFile) Truncate(size int64) error                { return f.f.Truncate(size) }
+
+func (f *osFile) Sync() error {
+	defer simsync.Done(f.f.Name())
+	return f.f.Sync()
+}
 
 func (f *osFile) Size() (int64, error) {
 	st, err := f.f.Stat()

@@ -6,10 +6,12 @@
 package raftlog
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"maps"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -20,6 +22,9 @@ import (
 	"github.com/hashicorp/raft"
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
+
+	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/simsync"
 )
 
 // Errors of a Store.
@@ -86,8 +91,9 @@ type Store struct {
 	db   *bbolt.DB
 	file *os.File
 
-	write  sync.Mutex // one write after the other; taken before mu
-	failed error      // guarded by write: the first failure is final
+	write    fair.Mutex // one write after the other; taken before mu
+	failed   error      // guarded by write: the first failure is final
+	voteTerm []byte     // guarded by write: see Set
 
 	mu     sync.RWMutex // guards all below
 	log    []*raft.Log  // without gaps
@@ -220,7 +226,10 @@ func (s *Store) update(change func(log, values *bbolt.Bucket) error) (err error)
 		}
 	}()
 	defer caught(&err)()
-	return s.db.Update(func(tx *bbolt.Tx) error { return change(tx.Bucket(bucketLog), tx.Bucket(bucketValues)) })
+	err = s.db.Update(func(tx *bbolt.Tx) error { return change(tx.Bucket(bucketLog), tx.Bucket(bucketValues)) })
+	simsync.Done(s.file.Name()) // bbolt has synced the data,
+	simsync.Done(s.file.Name()) // and then the page that points to it
+	return err
 }
 
 // IsMonotonic implements raft.MonotonicLogStore. With it Raft deletes the whole log when it installs a snapshot. Otherwise it would keep entries that
@@ -327,16 +336,42 @@ func (s *Store) DeleteRange(from, to uint64) error {
 	return nil
 }
 
-// Set implements raft.StableStore.
+// Raft stores a vote by two calls, for its term and then for its candidate.
+const (
+	keyVoteTerm      = "LastVoteTerm"
+	keyVoteCandidate = "LastVoteCand"
+)
+
+// Set implements raft.StableStore. The term of a vote takes effect with its candidate,
+// in one transaction. Any other value is durable when Set returns, and is written only if it has
+// changed: Raft stores its term again at each start, and whenever a candidate finds a leader.
 func (s *Store) Set(key, value []byte) error {
+	isVote := string(key) == keyVoteTerm || string(key) == keyVoteCandidate
+	if was, err := s.Get(key); !isVote && err == nil && bytes.Equal(was, value) {
+		return nil
+	}
 	s.write.Lock()
 	defer s.write.Unlock()
-	if err := s.update(func(_, values *bbolt.Bucket) error { return putValue(values, key, value) }); err != nil {
+	changes := map[string][]byte{string(key): slices.Clone(value)}
+	switch {
+	case string(key) == keyVoteTerm:
+		s.voteTerm = slices.Clone(value)
+		return s.failed
+	case isVote && s.voteTerm != nil:
+		changes[keyVoteTerm], s.voteTerm = s.voteTerm, nil
+	}
+	err := s.update(func(_, values *bbolt.Bucket) (err error) {
+		for key, value := range changes {
+			err = errors.Join(err, putValue(values, []byte(key), value))
+		}
+		return err
+	})
+	if err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.values[string(key)] = slices.Clone(value)
+	maps.Copy(s.values, changes)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"go.etcd.io/bbolt"
 )
 
 func create(t testing.TB) (*Store, string) {
@@ -280,4 +281,36 @@ func FuzzEntry(f *testing.F) {
 			t.Fatalf("%x is written as something else", text)
 		}
 	})
+}
+
+func TestVoteTakesTwoTransactions(t *testing.T) {
+	s, path := create(t)
+	transactions := func() (id int) {
+		_ = s.db.View(func(tx *bbolt.Tx) error { id = tx.ID(); return nil })
+		return id
+	}
+	before := transactions()
+	for term := range uint64(2) { // for the same candidate, as Raft does it
+		err := errors.Join(s.SetUint64([]byte("CurrentTerm"), term+1), s.SetUint64([]byte(keyVoteTerm), term+1),
+			s.Set([]byte(keyVoteCandidate), []byte("a")), s.SetUint64([]byte("CurrentTerm"), term+1))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got := transactions() - before; got != 4 {
+		t.Errorf("two votes took %d transactions", got)
+	}
+	// A crash within a vote must not attribute the new term to the old candidate.
+	if err := errors.Join(s.SetUint64([]byte(keyVoteTerm), 3), s.Close()); err != nil {
+		t.Fatal(err)
+	}
+	s, err := Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	term, _ := s.GetUint64([]byte(keyVoteTerm))
+	if candidate, _ := s.Get([]byte(keyVoteCandidate)); term != 2 || string(candidate) != "a" {
+		t.Errorf("the stored vote is for %q in term %d", candidate, term)
+	}
 }
