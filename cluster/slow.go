@@ -107,25 +107,28 @@ func (c comparison) String() string {
 	return fmt.Sprintf("%s took %v, against %v on its peers", c.what, c.own.Round(time.Millisecond), c.peers.Round(10*time.Microsecond))
 }
 
-// compareWithPeers returns the comparison of a node's disk or of its link, whichever is worse.
+// compareWithPeers returns the worst comparison: of a node's CPU, its disk or its link. A wait for
+// the CPU is part of the other two, so it raises their limits.
 func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, floor time.Duration) (worst comparison) {
-	var syncs, links []time.Duration
+	var waits, syncs, links []time.Duration
 	for id, r := range reports {
 		if id != node {
+			waits = append(waits, r.Latency.Scheduling.High)
 			syncs, links = append(syncs, r.Latency.Sync.High), append(links, r.Latency.bestLink(node).High)
 		}
 	}
 	own := reports[node].Latency
-	compare := func(what string, took time.Duration, peers []time.Duration) {
+	compare := func(what string, took time.Duration, peers []time.Duration, excuse time.Duration) {
 		usual := upperMedian(slices.DeleteFunc(peers, func(d time.Duration) bool { return d == 0 }))
-		limit := max(floor, slowFactor*usual, slowFactor*own.Scheduling.High)
+		limit := max(floor, slowFactor*usual, slowFactor*excuse)
 		if excess := float64(took) / float64(limit); usual > 0 && excess > worst.excess {
 			worst = comparison{what, took, usual, excess}
 		}
 	}
-	compare("a disk sync", own.Sync.Low, syncs)
+	compare("waiting for the CPU", own.Scheduling.Low, waits, 0)
+	compare("a disk sync", own.Sync.Low, syncs, own.Scheduling.High)
 	if len(own.Links) > 1 { // a single link does not tell which end is slow
-		compare("a network round trip", own.bestLink(node).Low, links)
+		compare("a network round trip", own.bestLink(node).Low, links, own.Scheduling.High)
 	}
 	return worst
 }

@@ -61,20 +61,23 @@ func TestSlowNodeVerdicts(t *testing.T) {
 		fault           probed // from 50 s to 150 s; 3 s later on each further node
 		blamed          bool
 	}{
-		"disk":                   {3, 1, probed{disk: 200}, true},
-		"link":                   {3, 1, probed{link: 30}, true},
-		"two disks of five":      {5, 2, probed{disk: 30}, true},
-		"two links of five":      {5, 2, probed{link: 30}, true},
-		"one disk of two":        {2, 1, probed{disk: 200}, true},
-		"busy and very slow":     {3, 1, probed{disk: 200, load: 9000}, true},
-		"the only link":          {2, 1, probed{link: 200}, false},
-		"all disks":              {3, 3, probed{disk: 200}, false},
-		"all links":              {5, 5, probed{link: 200}, false},
-		"most disks":             {3, 2, probed{disk: 200}, false},
-		"a cheaper disk":         {3, 1, probed{disk: 15}, false},
-		"short of CPU":           {3, 1, probed{disk: 200, link: 200, late: 50}, false},
-		"busy with commands":     {3, 1, probed{disk: 80, link: 80, load: 9000}, false},
-		"busy in the background": {3, 1, probed{disk: 80, rate: 200 << 20}, false},
+		"disk":                      {3, 1, probed{disk: 200}, true},
+		"link":                      {3, 1, probed{link: 30}, true},
+		"two disks of five":         {5, 2, probed{disk: 30}, true},
+		"two links of five":         {5, 2, probed{link: 30}, true},
+		"one disk of two":           {2, 1, probed{disk: 200}, true},
+		"busy and very slow":        {3, 1, probed{disk: 200, load: 9000}, true},
+		"the only link":             {2, 1, probed{link: 200}, false},
+		"all disks":                 {3, 3, probed{disk: 200}, false},
+		"all links":                 {5, 5, probed{link: 200}, false},
+		"most disks":                {3, 2, probed{disk: 200}, false},
+		"a cheaper disk":            {3, 1, probed{disk: 15}, false},
+		"short of CPU":              {3, 1, probed{disk: 200, link: 200, late: 50}, true},
+		"all short of CPU":          {3, 3, probed{disk: 200, link: 200, late: 50}, false},
+		"a little short of CPU":     {3, 1, probed{disk: 70, link: 70, late: 15}, false},
+		"its own work uses the CPU": {3, 1, probed{late: 50, load: 9000}, false},
+		"busy with commands":        {3, 1, probed{disk: 80, link: 80, load: 9000}, false},
+		"busy in the background":    {3, 1, probed{disk: 80, rate: 200 << 20}, false},
 	} {
 		for node, got := range verdictChanges(c.nodes, 250, func(node, second int) probed {
 			if second -= 3 * node; node < c.affected && second >= 50 && second < 150 {

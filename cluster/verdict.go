@@ -19,7 +19,7 @@ const (
 	CauseLinks  Cause = "links"  // its links to its peers pass no large packets
 	CauseBucket Cause = "bucket" // it cannot use a bucket
 	CauseKey    Cause = "key"    // it lacks a master key
-	CauseSpeed  Cause = "speed"  // its disk or link is far slower than its peers'
+	CauseSpeed  Cause = "speed"  // its CPU, disk or link is far slower than its peers'
 	CauseDisk   Cause = "disk"   // its journal or read cache has failed
 )
 
