@@ -75,6 +75,8 @@ func (m *Member) listen() (err error) {
 	calls.HandleFunc("POST /process", m.tellProcess)
 	calls.HandleFunc("POST /report", m.hearReport)
 	calls.HandleFunc("POST /check", m.answerCheck)
+	calls.HandleFunc("POST /pace", m.hearPace)
+	calls.HandleFunc("POST /extend", m.hearExtension)
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)
@@ -110,6 +112,11 @@ func reply(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
+// statusError means that a node has answered, but refuses the request.
+type statusError string
+
+func (e statusError) Error() string { return string(e) }
+
 // post sends a request to another member, and decodes the answer into v.
 func (m *Member) post(ctx context.Context, node uuid.UUID, path string, body []byte, v any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+node.String()+path, bytes.NewReader(body))
@@ -126,7 +133,7 @@ func (m *Member) post(ctx context.Context, node uuid.UUID, path string, body []b
 	defer response.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(response.Body, 16<<20))
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("node %s: %s: %.200s", node, response.Status, text)
+		err = statusError(fmt.Sprintf("node %s: %s: %.200s", node, response.Status, text))
 	}
 	if err == nil {
 		err = json.Unmarshal(text, v)

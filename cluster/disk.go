@@ -13,6 +13,7 @@ import (
 // not need the disk.
 type disk struct {
 	store
+	meter   *syncMeter
 	fail    func(error)       // the first write that fails is the last; called before Raft hears of it
 	emptied func(last uint64) // the whole log was deleted
 
@@ -71,12 +72,17 @@ func (d *disk) write(f func() error) error {
 	return err
 }
 
+// timedWrite is write for an operation that always syncs.
+func (d *disk) timedWrite(f func() error) error {
+	return d.write(func() error { return d.meter.measure(syncsPerAppend, f) })
+}
+
 // StoreLog implements raft.LogStore.
 func (d *disk) StoreLog(l *raft.Log) error { return d.StoreLogs([]*raft.Log{l}) }
 
 // StoreLogs implements raft.LogStore.
 func (d *disk) StoreLogs(l []*raft.Log) error {
-	err := d.write(func() error { return d.store.StoreLogs(l) })
+	err := d.timedWrite(func() error { return d.store.StoreLogs(l) })
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, x := range l {
@@ -98,7 +104,7 @@ func (d *disk) DeleteRange(from, to uint64) error {
 
 // Set implements raft.StableStore.
 func (d *disk) Set(key, value []byte) error {
-	return d.write(func() error { return d.store.Set(key, value) })
+	return d.timedWrite(func() error { return d.store.Set(key, value) })
 }
 
 // SetUint64 implements raft.StableStore. Raft panics if it fails, and would take the whole process with it. So it does not hear of a failure: this node
@@ -111,24 +117,38 @@ func (d *disk) SetUint64(key []byte, value uint64) error {
 // watch ends the engine when it cannot go on, and Raft does not notice: when the disk stalls, and when this node is a candidate and holds to a leader at the same time. Raft
 // comes into that state by a snapshot that it receives while it stands for election. If that leader goes, it votes for nobody any more, for ever.
 func (e *engine) watch() {
-	tick := time.NewTicker(min(e.m.opt.StallAfter/8, e.m.opt.Heartbeat))
+	every := min(e.m.opt.StallAfter/8, e.m.opt.Heartbeat)
+	tick := time.NewTicker(every)
 	defer tick.Stop()
-	torn := 0
+	var torn time.Duration
 	for {
 		select {
 		case <-e.ctx.Done():
 			return
 		case <-tick.C:
 		}
-		if busy := e.disk.busy(); busy > e.m.opt.StallAfter { // a leader cannot hand over: Raft waits for the disk
+		pace := e.m.Pace()
+		e.setElectionTimeout(pace.Commit(e.m.opt.Heartbeat))
+		if busy := e.disk.busy(); busy > pace.Write(e.m.opt.StallAfter) { // a leader cannot hand over: Raft waits for the disk
 			e.end(Stalled, fmt.Errorf("cluster: the Raft log disk has been unresponsive for %v", busy.Round(time.Millisecond)))
 			return
 		}
 		if leader, _ := e.raft.LeaderWithID(); leader == "" || e.raft.State() != raft.Candidate {
 			torn = 0
-		} else if torn++; torn == 10 {
+		} else if torn += every; torn >= pace.Commit(10*every) { // a leadership transfer looks the same
 			e.end(Stalled, errors.New("cluster: the candidate still follows a leader: restarting Raft"))
 			return
+		}
+	}
+}
+
+// setElectionTimeout gives candidates and voters the time to store their votes. The timeout that
+// starts an election stays, because heartbeats need no disk.
+func (e *engine) setElectionTimeout(d time.Duration) {
+	if c := e.raft.ReloadableConfig(); c.ElectionTimeout != d {
+		c.ElectionTimeout = d
+		if err := e.raft.ReloadConfig(c); err != nil {
+			e.m.opt.Logger.Error("cannot change the election timeout", "err", err)
 		}
 	}
 }

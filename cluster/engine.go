@@ -114,13 +114,13 @@ func (m *Member) start(s store) (*engine, error) {
 		return nil, err
 	}
 	e := &engine{m: m, ends: make(chan ending, 1), machine: meta.NewMachine()}
-	e.disk = &disk{store: s, fail: func(err error) { e.end(Failed, err) }, emptied: e.emptied}
+	e.disk = &disk{store: s, meter: &m.pace.log, fail: func(err error) { e.end(Failed, err) }, emptied: e.emptied}
 	if e.stream, err = m.endpoint.Open(m.protocol("raft")); err != nil {
 		return nil, err
 	}
 	e.stream.UseSegments(link.SmallSegments)
 	transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: layer{e.stream, m.node, make(chan struct{})}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: m.opt.raftTimeout(), Logger: raftLogger(m.opt.Logger),
+		Stream: layer{e.stream, m.node, make(chan struct{}), m.Pace}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: m.opt.raftTimeout(), Logger: raftLogger(m.opt.Logger),
 	})
 	votes := abstainer{announcer{transport, e}, make(chan raft.RPC)}
 	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, votes); err != nil {
@@ -199,6 +199,7 @@ type layer struct {
 	*link.Stream
 	node  uuid.UUID
 	ended chan struct{} // closed by Raft; we may have ended the stream before
+	pace  func() Pace
 }
 
 // Accept implements net.Listener. Raft would ask again and again, and log it, if it heard of an end that was not its own.
@@ -230,7 +231,25 @@ func (l layer) Dial(to raft.ServerAddress, timeout time.Duration) (net.Conn, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return l.Stream.Dial(ctx, node)
+	c, err := l.Stream.Dial(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	return pacedConn{c, l.pace}, nil
+}
+
+// pacedConn gives Raft's requests more time while disks are slow. Raft's own timeout is fixed.
+type pacedConn struct {
+	net.Conn
+	pace func() Pace
+}
+
+// SetDeadline implements net.Conn.
+func (c pacedConn) SetDeadline(t time.Time) error {
+	if !t.IsZero() {
+		t = time.Now().Add(c.pace().Commit(time.Until(t)))
+	}
+	return c.Conn.SetDeadline(t)
 }
 
 // Apply implements raft.FSM.

@@ -329,15 +329,16 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 // testDisk is a store whose writes can be held up or fail.
 type testDisk struct {
 	store
-	f  *farm
-	mu sync.Mutex
+	f     *farm
+	delay atomic.Int64 // added to each write
+	mu    sync.Mutex
 	// guarded by mu
 	hold chan struct{}
 	err  error
 }
 
 func (d *testDisk) write() error {
-	time.Sleep(3 * time.Millisecond) // otherwise a busy writer would stop simulated time
+	time.Sleep(3*time.Millisecond + time.Duration(d.delay.Load())) // otherwise a busy writer would stop simulated time
 	d.mu.Lock()
 	hold, err := d.hold, d.err
 	d.mu.Unlock()

@@ -23,6 +23,10 @@ func (l Lease) Left(now time.Time) time.Duration {
 	return l.Length - max(now.Sub(l.From), now.Round(0).Sub(l.From.Round(0)))
 }
 
+// remaining is Left by the monotonic clock alone, and at least 0. Left never returns more later,
+// even if the wall clock is set back.
+func (l Lease) remaining(now time.Time) time.Duration { return max(0, l.Length-now.Sub(l.From)) }
+
 // Holds reports whether any of it is left.
 func (l Lease) Holds(now time.Time) bool { return l.Left(now) > 0 }
 
@@ -52,8 +56,10 @@ func (m *Member) keepLease() {
 			m.endLease()
 			return
 		}
-		next := m.opt.Lease / 4
-		if err := m.renewLease(); err != nil && m.life.Err() == nil {
+		began := time.Now()
+		err := m.renewLease()
+		next := m.commitPace().Lease(m.opt.Lease)/4 - time.Since(began)
+		if err != nil && m.life.Err() == nil {
 			m.opt.Logger.Debug("the lease was not renewed", "err", err)
 			next = m.opt.Heartbeat / 4
 		} else if s := m.State(); !described || s.IsWitness(m.node) != m.wantsWitness(s) {
@@ -79,7 +85,9 @@ func (m *Member) Resign(ctx context.Context) {
 
 // endLease does what Resign asks for. No renewal is under way then.
 func (m *Member) endLease() {
+	m.leasing.Lock()
 	m.lease.Store(&Lease{From: m.Lease().From})
+	m.leasing.Unlock()
 	for l := m.State().Lease(m.node); l != nil && !l.Expired; l = m.State().Lease(m.node) {
 		err := m.run(m.life, &meta.Command{Expire: &meta.Expire{Node: m.node, Revision: l.Revision}})
 		m.opt.Logger.Debug("the lease was released", "err", err)
@@ -116,10 +124,16 @@ func (m *Member) renewLease() error {
 	if err := m.answered(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(m.life, m.opt.Lease)
+	length := m.commitPace().Lease(m.opt.Lease)
+	if _, led := m.leader(); !led && length > m.opt.Lease {
+		return ErrUnavailable // a slow election would use up the lease, which counts from now
+	}
+	ctx, cancel := m.WithCommitTimeout(m.life, m.opt.Lease)
 	defer cancel()
-	s, id := m.State(), m.identity()
-	l := Lease{From: time.Now(), Length: m.opt.Lease}
+	s, id, now := m.State(), m.identity(), time.Now()
+	// The leader counts only the newest renewal, and this node may never hear that it was decided.
+	// So it must not end before the lease that the node holds.
+	l := Lease{From: now, Length: max(length, m.Lease().remaining(now))}
 	// An entry that adds a peer takes effect when the identity file has it too.
 	r := &meta.Renew{Length: l.Length, Journal: m.opt.Journal, Applied: min(s.Index, id.Index)}
 	if len(id.Chain) > 0 {
@@ -131,8 +145,22 @@ func (m *Member) renewLease() error {
 	if err := m.run(ctx, &meta.Command{Renew: r}); err != nil {
 		return err
 	}
-	m.lease.Store(&l)
+	m.leasing.Lock()
+	defer m.leasing.Unlock()
+	m.prolongLocked(l)
+	if l.Length >= 2*m.opt.Lease {
+		m.slowLog.Do(func() {
+			m.opt.Logger.Warn("disk syncs are slow, so leases and failovers take longer", "sync", time.Duration(m.commitPace()).Round(time.Millisecond), "lease", l.Length.Round(time.Second))
+		})
+	}
 	return nil
+}
+
+// prolongLocked replaces the node's lease, unless that lasts longer.
+func (m *Member) prolongLocked(l Lease) {
+	if now := time.Now(); l.remaining(now) >= m.Lease().remaining(now) {
+		m.lease.Store(&l)
+	}
 }
 
 func (m *Member) wantsWitness(s *meta.State) bool {
@@ -141,7 +169,7 @@ func (m *Member) wantsWitness(s *meta.State) bool {
 
 // describe brings the node's record up to date with its options.
 func (m *Member) describe() error {
-	ctx, cancel := context.WithTimeout(m.life, m.opt.Lease)
+	ctx, cancel := m.WithCommitTimeout(m.life, m.opt.Lease)
 	defer cancel()
 	err := m.updateWith(ctx, func(s *meta.State) error {
 		was := s.Node(m.node)

@@ -52,7 +52,10 @@ type Member struct {
 	copied     context.Context // ends with ErrCopy when the process turns out to be a copy
 	markCopied context.CancelCauseFunc
 	moveLog    rate.Sometimes
+	slowLog    rate.Sometimes
 	logCheck   logCheck
+	pace       paceTracker
+	extensions extensions
 
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
@@ -75,7 +78,8 @@ type Member struct {
 	reporting reporting
 	faults    atomic.Pointer[faultFinder] // nil without WatchNeeds
 
-	changing sync.Mutex // held while a new identity is derived and saved
+	leasing  sync.Mutex // held while lease is replaced
+	changing fair.Mutex // held while a new identity is derived and saved
 	using    sync.Mutex // held by useIdentity
 
 	mu    sync.Mutex // guards what follows
@@ -117,6 +121,8 @@ func Open(o Options) (*Member, error) {
 	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
+	m.slowLog.Interval = 10 * time.Minute
+	m.pace.peers, m.extensions.promised = map[uuid.UUID]peerPace{}, map[uuid.UUID]time.Time{}
 	m.logCheck.asked = make(chan struct{})
 	socket, err := network.Listen(o.Listen)
 	if err != nil {
@@ -145,6 +151,7 @@ func Open(o Options) (*Member, error) {
 	}
 	m.done.Go(func() { m.supervise(e, store) })
 	m.done.Go(m.checkLog)
+	m.done.Go(m.keepPace)
 	m.done.Go(m.keepLease)
 	m.done.Go(m.keepReporting)
 	m.done.Go(m.keepCredentials)

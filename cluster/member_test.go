@@ -636,7 +636,7 @@ func TestTornCandidate(t *testing.T) {
 		defer ghost.Close()
 		stream, err := ghost.Open(a.member.protocol("raft"))
 		f.must(err)
-		transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: layer{stream, a.member.ID(), make(chan struct{})}, Timeout: patience, Logger: raftLogger(a.opt.Logger)})
+		transport := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: layer{stream, a.member.ID(), make(chan struct{}), new(Member).Pace}, Timeout: patience, Logger: raftLogger(a.opt.Logger)})
 		defer transport.Close()
 		to := c.member.identity()
 		err = transport.InstallSnapshot(raft.ServerID(to.Server.String()), raft.ServerAddress(to.Node.String()), &raft.InstallSnapshotRequest{

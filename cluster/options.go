@@ -27,9 +27,9 @@ type Options struct {
 	// Stalled returns for how long the node's journal has not answered; 0 if it owes no answer. The node's lease is not renewed meanwhile. Nil: never.
 	Stalled func() time.Duration
 
-	Lease      time.Duration // how long a node may serve without hearing of the cluster. 4 s
+	Lease      time.Duration // how long a node may serve without hearing of the cluster; see also Pace. 4 s
 	Heartbeat  time.Duration // without one for so long a new leader is elected. 1 s
-	StallAfter time.Duration // a write of the log that takes longer ends the node's part in Raft until it returns. 2 s
+	StallAfter time.Duration // a write of the log that takes longer ends the node's part in Raft until it returns; see also Pace. 2 s
 	LostAfter  time.Duration // when a node's lease has been expired for so long its replicas are made anew elsewhere. When nothing has moved for a tenth of it owners are evened out. 10 min
 	Moves      int           // volumes that get new replicas at a time. 4
 

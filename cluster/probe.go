@@ -68,6 +68,7 @@ type Prober struct {
 	links             map[uuid.UUID]window
 	narrow            map[uuid.UUID]time.Time // since when
 	diskRate          int64
+	late              []time.Duration // of timers since the last sample of scheduling
 }
 
 // Probe measures latency for the member's reports until it is closed. syncDisk writes and syncs one
@@ -82,6 +83,7 @@ func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) 
 	m.Measure(func(r *Report) { r.Latency = p.Latency() })
 	m.done.Go(p.serve)
 	m.done.Go(p.run)
+	m.done.Go(p.probeCPU)
 	go p.probeDisk(syncDisk)
 	return p, nil
 }
@@ -132,7 +134,7 @@ func (p *Prober) run() {
 		moved := diskBytes() - before
 		before += moved
 		p.locked(func() {
-			p.scheduling = p.scheduling.with(late)
+			p.scheduling, p.late = p.scheduling.with(mean(append(p.late, late))), nil
 			p.diskRate += (moved - p.diskRate) / (probeWindow / 2)
 		})
 		for _, n := range p.m.State().Nodes {
@@ -144,6 +146,28 @@ func (p *Prober) run() {
 	}
 }
 
+// probeCPU notes how late timers fire. Their lengths vary, because a CPU quota runs the process in
+// periods, and a regular timer would always meet the same part of one.
+func (p *Prober) probeCPU() {
+	for i := 0; ; i = (i + 37) % 100 {
+		pause := time.Duration(150+i) * time.Millisecond
+		due := time.Now().Add(pause)
+		select {
+		case <-p.m.life.Done():
+			return
+		case <-time.After(pause):
+		}
+		p.locked(func() { p.late = append(p.late, time.Since(due)) })
+	}
+}
+
+func mean(values []time.Duration) (sum time.Duration) {
+	for _, d := range values {
+		sum += d
+	}
+	return sum / time.Duration(len(values))
+}
+
 // diskBytes returns how much the process has read from and written to disks.
 func diskBytes() int64 {
 	var u syscall.Rusage
@@ -153,7 +177,11 @@ func diskBytes() int64 {
 
 func (p *Prober) probeDisk(syncDisk func() (time.Duration, error)) {
 	for range p.ticks {
-		took, err := syncDisk()
+		var took time.Duration
+		err := p.m.pace.journal.measure(1, func() (err error) {
+			took, err = syncDisk()
+			return err
+		})
 		p.locked(func() {
 			if p.syncs = p.syncs.with(took); err != nil {
 				p.syncs = nil // the journal reports a disk that is full or has failed

@@ -53,7 +53,7 @@ func (m *Member) ask(ctx context.Context, path string, body []byte, here func(co
 		}
 		if id, ok := m.leader(); ok {
 			var a answer
-			attempt, cancel := context.WithTimeout(ctx, 4*m.opt.Heartbeat) // a leader that is gone says nothing
+			attempt, cancel := m.WithCommitTimeout(ctx, 4*m.opt.Heartbeat) // a leader that is gone says nothing
 			if id == m.node {
 				a = here(attempt, body)
 			} else {
@@ -124,7 +124,7 @@ func (m *Member) decide(ctx context.Context, text []byte) answer {
 		return answer{Later: "Raft is not running"}
 	}
 	var f raft.ApplyFuture
-	err := await(ctx, func() raft.Future { f = e.raft.Apply(text, m.opt.Heartbeat); return f })
+	err := await(ctx, func() raft.Future { f = e.raft.Apply(text, m.commitPace().Write(m.opt.Heartbeat)); return f })
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		return answer{Later: err.Error()}

@@ -46,6 +46,7 @@ type sight struct {
 	renewed  time.Time // when that was in the member's log, or when the member saw it
 	healthy  time.Time // since when it was never late
 	expired  time.Time // when the member first saw that the lease is expired; zero if it is not
+	spared   time.Time // the lease does not expire before then
 }
 
 // steward is a member's view of the leases. Every member has one, so that a new leader knows for how long a node has been silent; what others saw does not count. A node counts its lease from before that was in any log, so
@@ -96,11 +97,20 @@ func (w steward) begin(now time.Time, s *meta.State) {
 	}
 }
 
+// spare postpones each expiry beyond an extension that this node has promised. On slow disks it also
+// waits for a renewal that is on its way, or that the election of this leader has held up.
+func (w steward) spare(elected time.Time, pace Pace, promised func(uuid.UUID) time.Time) {
+	for node, x := range w {
+		wait := pace.Commit(0)
+		x.spared = slices.MaxFunc([]time.Time{promised(node), x.renewed.Add(wait), elected.Add(wait)}, time.Time.Compare)
+	}
+}
+
 // look returns what a leader is to do about the state that see took in last, which holds all that
 // was decided before its term; nil if nothing is to be done. It examines the volumes only if asked.
 func (w steward) look(now time.Time, s *meta.State, volumes bool, use *usage) *meta.Command {
 	for _, l := range s.Leases {
-		if !l.Expired && now.Sub(w[l.Node].renewed) > grace(l.Length) {
+		if x := w[l.Node]; !l.Expired && now.Sub(x.renewed) > grace(l.Length) && now.After(x.spared) {
 			return &meta.Command{Expire: &meta.Expire{Node: l.Node, Revision: l.Revision}}
 		}
 	}
@@ -149,7 +159,8 @@ func (w steward) seen(now time.Time, s *meta.State, node uuid.UUID, steady, lost
 // steward does the leader's duties: leases that have run out expire, their volumes get new owners, nodes that joined get their place, what has had its time goes, and
 // volumes are spread over the nodes.
 func (e *engine) steward(ctx context.Context, w steward) {
-	m, begun := e.m, false
+	m := e.m
+	var begun time.Time
 	b := balance{moves: m.opt.Moves, lost: m.opt.LostAfter, usage: usage{rulings: rulings{verdicts: m.Verdicts(), slow: m.Slow()}}}
 	var balanced time.Time
 	judge := newJudge(time.Now(), b.verdicts)
@@ -176,10 +187,11 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		now, steady := time.Now(), 10*m.opt.Heartbeat
 		w.see(now, s, e.disk.stored)
-		if !begun {
-			begun = true
+		if begun.IsZero() {
+			begun = now
 			w.begin(now, s)
 		}
+		w.spare(begun, m.Pace(), m.extensions.promisedUntil) // after now was read: see extendLease
 		b.reports = m.recentReports()
 		if c := w.look(now, s, !samePlaces(s, owned), &b.usage); c != nil {
 			err := m.run(ctx, c)
@@ -207,7 +219,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		how, x := membership(servers, s, m.node, seen)
 		if how != none {
-			attempt, cancel := context.WithTimeout(ctx, 4*m.opt.Heartbeat) // leases do not wait for it
+			attempt, cancel := m.WithCommitTimeout(ctx, 4*m.opt.Heartbeat) // leases do not wait for it
 			var err error
 			if how != add && how != yield { // a node that has just failed still has its lease
 				err = e.confirmAfter(attempt, s.Term, how, x)
@@ -233,7 +245,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 }
 
 func (e *engine) change(how change, x raft.Server) raft.Future {
-	wait := 4 * e.m.opt.Heartbeat
+	wait := e.m.commitPace().Commit(4 * e.m.opt.Heartbeat)
 	switch how {
 	case add:
 		return e.raft.AddNonvoter(x.ID, x.Address, 0, wait)

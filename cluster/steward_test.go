@@ -301,7 +301,7 @@ func (memory) Close() error      { return nil }
 
 // When an entry was written to the log counts for the newest one in its place, and not for one that gave way.
 func TestStored(t *testing.T) {
-	d := &disk{store: memory{raft.NewInmemStore()}, emptied: func(uint64) {}}
+	d := &disk{store: memory{raft.NewInmemStore()}, meter: new(syncMeter), emptied: func(uint64) {}}
 	write := func(index uint64) time.Time {
 		t.Helper()
 		before := time.Now()

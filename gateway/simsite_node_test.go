@@ -42,7 +42,8 @@ type simNode struct {
 	disk *vfs.Mem
 	maps *homemap.Mem
 
-	syncDelay atomic.Int64 // nanoseconds that a sync takes on the journal's disk
+	syncDelay      atomic.Int64 // nanoseconds that a sync takes on the journal's disk
+	everySyncDelay atomic.Int64 // likewise for every sync of any file: see slowDown
 	// bucketFault, if set, is called before each request of this node, which fails with its error.
 	bucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
@@ -246,6 +247,9 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 func (n *simNode) delaySync(op vfs.Op, name string, _ int64, _ int) error {
 	if commitsToJournal(op, name) {
 		time.Sleep(time.Duration(n.syncDelay.Load()))
+	}
+	if op == vfs.OpSync || op == vfs.OpSyncData || op == vfs.OpSyncDir {
+		time.Sleep(time.Duration(n.everySyncDelay.Load()))
 	}
 	return nil
 }

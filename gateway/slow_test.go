@@ -2,9 +2,11 @@ package gateway
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/internal/testtier"
 )
@@ -125,5 +127,21 @@ func TestSlowNodesAreNotBlamedIfAllAre(t *testing.T) {
 		}
 		s.writeFor(45 * time.Second)
 		s.expect(t, 3)
+	})
+}
+
+// Simulated time has no shortage of CPU, so the test alters what the node reports.
+func TestStarvedNodeIsAvoided(t *testing.T) {
+	runSlowSite(t, func(t *testing.T, s slowSite) {
+		n := s.nodes[0]
+		raft := n.gateway().member.Raft
+		raft.Measure(func(r *cluster.Report) {
+			r.Latency.Scheduling = cluster.Quartiles{Low: 80 * time.Millisecond, High: 200 * time.Millisecond}
+		})
+		s.writeFor(10 * time.Second)
+		s.expect(t, 2, n)
+		if now := rolesAt(n); now.owner == raft.ID() || now.leader == raft.ID() || !strings.Contains(raft.Slow()[raft.ID()], "CPU") {
+			t.Errorf("the node is slow because %q, and the roles are %+v", raft.Slow()[raft.ID()], now)
+		}
 	})
 }

@@ -36,7 +36,7 @@ func (n *Node) review() {
 	for i := range o.peers {
 		p := &o.peers[i]
 		n.measure(p)
-		if !p.streaming || n.slow(p, n.opt.SlowAfter/2) {
+		if !p.streaming || n.slow(p, n.slowAfter()/2) {
 			p.pace.steady = n.now
 		}
 		if p.streaming && p.told != o.news {
@@ -146,7 +146,7 @@ func (n *Node) placed(id NodeID) bool { return n.placement == nil || slices.Cont
 // keepsUp reports whether a node is not slow, and holds what it was admitted with, as far as it has said.
 func (n *Node) keepsUp(m Member) bool {
 	p := n.peer(m.Node)
-	return p != nil && !n.slow(p, n.opt.SlowAfter) && (p.inc == m.Incarnation || p.inc == Incarnation{})
+	return p != nil && !n.slow(p, n.slowAfter()) && (p.inc == m.Incarnation || p.inc == Incarnation{})
 }
 
 // feasible reports whether the cluster can still agree on a set, and the members that it would bring in still keep up and are still wanted.

@@ -44,9 +44,10 @@ type Node struct {
 	state     State  // with what is not synced yet
 	cfg       Config // the newest seen
 	now       time.Duration
-	up        []NodeID // nodes to which there is a connection
-	placement []NodeID // that shall hold the volume; nil: the replica set
-	avoid     []NodeID // see Avoid
+	up        []NodeID      // nodes to which there is a connection
+	placement []NodeID      // that shall hold the volume; nil: the replica set
+	avoid     []NodeID      // see Avoid
+	tolerated time.Duration // see Tolerate
 
 	mark      Mark      // of the newest write
 	durable   Mark      // of the newest write that is synced
@@ -213,6 +214,12 @@ func (n *Node) Place(nodes []NodeID) {
 // majority and keep up. They still receive records, so they can return as soon as they are needed.
 func (n *Node) Avoid(nodes []NodeID) { n.avoid = nodes }
 
+// Tolerate gives replicas at least d to answer, instead of Options.SlowAfter. It is for times in
+// which all disks are slow.
+func (n *Node) Tolerate(d time.Duration) { n.tolerated = d }
+
+func (n *Node) slowAfter() time.Duration { return max(n.opt.SlowAfter, n.tolerated) }
+
 // Leased tells an owner that it may acknowledge writes and answer reads in its epoch until the clock of Tick is at until. The cluster sees to it that no
 // other node may at the same time.
 func (n *Node) Leased(e Epoch, until time.Duration) {
@@ -246,8 +253,8 @@ func (n *Node) Committed() LSN { return n.committed }
 // Absent tells that another node is not there: that it has ended, for example, or that the cluster has not heard of it for as long as a lease lasts. It leaves the in-sync set without
 // the time that a silent one has.
 func (n *Node) Absent(id NodeID) {
-	if p := n.peer(id); p != nil && !p.streaming && !n.slow(p, n.opt.SlowAfter) {
-		p.pace.since, n.next = n.now-n.opt.SlowAfter-1, 0
+	if p := n.peer(id); p != nil && !p.streaming && !n.slow(p, n.slowAfter()) {
+		p.pace.since, n.next = n.now-n.slowAfter()-1, 0
 	}
 }
 

@@ -163,7 +163,7 @@ func (n *Node) Copies() (copies int) {
 // admitted. Such a replica stays in the in-sync set while that would be too small without it.
 func (n *Node) missing(p *peer) bool {
 	if !p.streaming {
-		return n.slow(p, n.opt.SlowAfter)
+		return n.slow(p, n.slowAfter())
 	}
 	return !slices.Contains(n.cfg.InSync, Member{p.id, p.inc})
 }

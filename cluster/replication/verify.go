@@ -208,7 +208,7 @@ func (n *Node) conclude() {
 // awaits reports whether a silent in-sync peer still has time to answer.
 func (n *Node) awaits(id NodeID) bool {
 	if slices.Contains(n.up, id) {
-		return n.now < n.verify.since+n.opt.SlowAfter
+		return n.now < n.verify.since+max(n.opt.SlowAfter, 2*n.tolerated) // it needs a lease first
 	}
 	return n.now < n.verify.since+n.opt.AskAgain
 }

@@ -20,6 +20,18 @@ type adviser interface {
 
 var _ adviser = (*cluster.Member)(nil)
 
+// pacer is a Cluster that knows how slow its disks are.
+type pacer interface{ Pace() cluster.Pace }
+
+var _ pacer = (*cluster.Member)(nil)
+
+func (r *Replicator) pace() cluster.Pace {
+	if p, ok := r.cluster.(pacer); ok {
+		return p.Pace()
+	}
+	return 0
+}
+
 // slowNodes returns the nodes to avoid, sorted.
 func (r *Replicator) slowNodes() []replication.NodeID {
 	a, ok := r.cluster.(adviser)

@@ -46,7 +46,7 @@ func (v *Volume) handOver(x *round) bool {
 			return false
 		}
 		x.room--
-		v.hurry = v.now + v.r.opt.Protocol.AskAgain
+		v.hurry = v.now + v.r.pace().Write(v.r.opt.Protocol.AskAgain)
 	}
 	v.heir = heir
 	return true

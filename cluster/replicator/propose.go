@@ -88,7 +88,7 @@ func (v *Volume) nextChange(b *meta.Batch) (members int, ok bool) {
 	c := v.change
 	v.change = nil
 	switch {
-	case c == nil || v.closed:
+	case c == nil || v.closed || v.superseded(c):
 		v.proposing = false
 		return 0, false
 	case c.InSync == nil:
@@ -103,6 +103,16 @@ func (v *Volume) nextChange(b *meta.Batch) (members int, ok bool) {
 	return len(next.InSync), true
 }
 
+// superseded reports whether the cluster would refuse a change. While a slow cluster decides one,
+// the volume asks for it again, and that repetition would delay the next change.
+func (v *Volume) superseded(c *replication.Change) bool {
+	if v.r.pace() == 0 {
+		return false
+	}
+	now := v.r.cluster.State().Configuration(v.id)
+	return now != nil && now.Version > c.Version
+}
+
 // sendChanges proposes the changes of one volume, below format level 4.
 func (v *Volume) sendChanges() {
 	for {
@@ -110,7 +120,7 @@ func (v *Volume) sendChanges() {
 		if _, ok := v.nextChange(&b); !ok {
 			return
 		}
-		ctx, cancel := context.WithTimeout(v.r.ctx, proposalTimeout)
+		ctx, cancel := context.WithTimeout(v.r.ctx, v.r.pace().Commit(proposalTimeout))
 		var err error
 		if b.Moves != nil {
 			err = v.r.cluster.TakeOver(ctx, b.Moves...)
@@ -143,7 +153,7 @@ func (r *Replicator) sendBatches(c batcher) {
 		if len(sent) == 0 {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(r.ctx, proposalTimeout)
+		ctx, cancel := context.WithTimeout(r.ctx, r.pace().Commit(proposalTimeout))
 		if err := c.Propose(ctx, b); err != nil {
 			r.log.Debug("cannot change replica configurations", "volumes", len(sent), "err", err)
 		}

@@ -325,6 +325,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 	if !v.advance(now) {
 		return false
 	}
+	v.node.Tolerate(v.r.pace().Write(0))
 	v.connect(x.peers)
 	v.node.Avoid(x.avoided(v.id))
 	v.miss(x)

@@ -69,7 +69,7 @@ func (a *Agreed) Update(change func(*State) error) (State, error) {
 func (a *Agreed) commit(change func(*State) error) (State, error) { return a.update(change, nil) }
 
 func (a *Agreed) refresh() error {
-	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
+	ctx, cancel := a.m.WithCommitTimeout(context.Background(), agreeWithin)
 	defer cancel()
 	_, err := a.m.Current(ctx)
 	return err
@@ -152,7 +152,7 @@ func (a *Agreed) CheckOwnable(id uuid.UUID) error {
 
 // update commits a change. A volume that it adds gets an epoch above the one in epochs.
 func (a *Agreed) update(change func(*State) error, epochs map[uuid.UUID]uint64) (State, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), agreeWithin)
+	ctx, cancel := a.m.WithCommitTimeout(context.Background(), agreeWithin)
 	defer cancel()
 	err := a.m.Update(ctx, func(s *meta.State) error {
 		of, latest := a.current()

@@ -33,6 +33,8 @@ import (
 const (
 	// retireTimeout bounds the handover of volumes before a stop.
 	retireTimeout = 5 * time.Second
+	// slowRetireTimeout bounds it on slow disks. The rest of the stop needs time too.
+	slowRetireTimeout = 10 * time.Second
 	// resignTimeout bounds giving up the lease, which cannot succeed without quorum.
 	resignTimeout = 2 * time.Second
 	// endTimeout bounds each wait for end records.
@@ -139,7 +141,7 @@ func (m *Member) ForwardingRegion() []byte { return m.forwarder.Region() }
 
 // Retire hands volumes and leadership to other nodes, as far as they can take them.
 func (m *Member) Retire(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, retireTimeout)
+	ctx, cancel := context.WithTimeout(ctx, min(m.Raft.Pace().Commit(retireTimeout), slowRetireTimeout))
 	defer cancel()
 	m.replicator.Retire(ctx)
 	if m.Raft.Status().Leader == m.Raft.ID() && len(m.Raft.Roster()) > 1 {

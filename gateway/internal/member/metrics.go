@@ -23,8 +23,9 @@ var (
 	descHeard   = desc("cluster_last_contact_seconds", "Time since this node's last contact with a quorum; absent if there was none since it started.")
 	descNodes   = desc("cluster_nodes", "Cluster nodes by state, as seen by this node: up, joining, draining, or away.", "state")
 	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
-	descSlow    = desc("cluster_node_slow", "1 while the cluster avoids this node because its disk or link is slow.")
+	descSlow    = desc("cluster_node_slow", "1 while the cluster avoids this node because its CPU, disk or link is slow.")
 	descSync    = desc("cluster_disk_probe_seconds", "Time to write and sync 4 KiB on the journal's disk; lower quartile of 16 probes.")
+	descPace = desc("cluster_pace_seconds", "Sync time of a majority of the voters, by which leases and timeouts grow; 0 while all disks are fast.")
 	descLink    = desc("cluster_link_probe_seconds", "Round trip of 12 KiB to a peer; lower quartile of 16 probes.", "peer")
 )
 
@@ -38,7 +39,7 @@ func (m *Member) Collector() prometheus.Collector { return collector{m.Raft, m.p
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry, descSlow, descSync, descLink} {
+	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry, descSlow, descSync, descPace, descLink} {
 		out <- d
 	}
 }
@@ -66,6 +67,7 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		slow = 1
 	}
 	gauge(descSlow, slow)
+	gauge(descPace, time.Duration(m.Pace()).Seconds())
 	if latency.Sync.Low > 0 {
 		gauge(descSync, latency.Sync.Low.Seconds())
 	}

@@ -1,0 +1,304 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/google/uuid"
+	"github.com/hashicorp/raft"
+
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/cluster/meta"
+)
+
+// Pace is how long one disk sync takes in a cluster. Every timeout that waits for a disk is derived
+// from it: each method returns the usual timeout, or a longer one if the pace requires that.
+type Pace time.Duration
+
+// Timeouts in syncs. DESIGN.md derives them, under "Slow disks".
+const (
+	syncsPerAppend = 2 // bbolt syncs the data, and then the page that points to it
+	writeSyncs     = 8
+	commitSyncs    = 12
+	leaseSyncs     = 2 * commitSyncs
+
+	// maxPace is the pace at which a lease has the greatest length that the state accepts.
+	maxPace = meta.MaxLease / leaseSyncs
+)
+
+// Write bounds a write on one node, which may wait for earlier ones.
+func (p Pace) Write(usual time.Duration) time.Duration { return p.atLeast(usual, writeSyncs) }
+
+// Commit bounds an election, or the decision of one command.
+func (p Pace) Commit(usual time.Duration) time.Duration { return p.atLeast(usual, commitSyncs) }
+
+// Lease returns the length of a lease, which must outlast its own renewal and the next one.
+func (p Pace) Lease(usual time.Duration) time.Duration { return p.atLeast(usual, leaseSyncs) }
+
+func (p Pace) atLeast(usual, syncs time.Duration) time.Duration {
+	return max(usual, syncs*min(time.Duration(p), maxPace))
+}
+
+// Pace returns the time within which a majority of the reachable voters sync. One slow or stalled
+// disk therefore does not raise it while the cluster can do without that node. It is 0 while all
+// disks are fast.
+func (m *Member) Pace() Pace { return Pace(m.pace.site.Load()) }
+
+// commitPace is Pace, or that of the leader's log if it is slower: each entry passes that disk.
+func (m *Member) commitPace() Pace { return max(m.Pace(), Pace(m.pace.leader.Load())) }
+
+// WithCommitTimeout is context.WithTimeout for a command. The timeout follows the pace, also if
+// that rises during the wait.
+func (m *Member) WithCommitTimeout(ctx context.Context, usual time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	began := time.Now()
+	go func() {
+		for left := usual; left > 0; left = m.commitPace().Commit(usual) - time.Since(began) {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(min(left, usual)):
+			}
+		}
+		cancel(context.DeadlineExceeded)
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// syncMeter measures the syncs of one disk. Its methods may be called concurrently.
+type syncMeter struct {
+	mu      sync.Mutex
+	samples [8]time.Duration // newest first
+	ended   time.Time        // of the newest sample
+	running []*diskOperation
+}
+
+type diskOperation struct {
+	began time.Time
+	syncs time.Duration
+}
+
+func (o *diskOperation) perSync() time.Duration { return time.Since(o.began) / o.syncs }
+
+// measure times an operation that consists of so many syncs.
+func (s *syncMeter) measure(syncs time.Duration, operation func() error) error {
+	o := &diskOperation{time.Now(), syncs}
+	s.mu.Lock()
+	s.running = append(s.running, o)
+	s.mu.Unlock()
+	err := operation()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = slices.DeleteFunc(s.running, func(x *diskOperation) bool { return x == o })
+	copy(s.samples[1:], s.samples[:])
+	s.samples[0], s.ended = o.perSync(), time.Now()
+	return err
+}
+
+// estimate returns how long a sync takes. It rises while a sync is still in progress, and forgets
+// a single slow sync as soon as a fast one follows.
+func (s *syncMeter) estimate() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sorted := s.samples
+	slices.Sort(sorted[:])
+	d := max(s.samples[0], sorted[len(sorted)-2])
+	for _, o := range s.running {
+		d = max(d, o.perSync())
+	}
+	return d
+}
+
+// idleFor reports whether no operation has run for so long.
+func (s *syncMeter) idleFor(d time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.running) == 0 && time.Since(s.ended) >= d
+}
+
+// paceTracker holds the sync times of this node and its peers.
+type paceTracker struct {
+	log, journal syncMeter
+	site, leader atomic.Int64 // see Member.Pace and Member.commitPace
+	probing      atomic.Bool  // the log's disk is being probed
+
+	mu      sync.Mutex // guards what follows
+	peers   map[uuid.UUID]peerPace
+	alarmed time.Time // when a disk of any node was last known to be slow
+}
+
+type peerPace struct {
+	paceMessage
+	silent bool // it has not answered
+	asking bool
+}
+
+// paceMessage has a node's sync times. It is both the request and the reply of /pace.
+type paceMessage struct {
+	Log     time.Duration `json:"log_ns"`
+	Journal time.Duration `json:"journal_ns"`
+}
+
+func (p paceMessage) slowest() time.Duration { return max(p.Log, p.Journal) }
+
+func (t *paceTracker) own() paceMessage { return paceMessage{t.log.estimate(), t.journal.estimate()} }
+
+// slowSync is the sync time from which nodes compare their disks. It fills the shortest timeout.
+func (o *Options) slowSync() time.Duration { return o.Heartbeat / commitSyncs }
+
+// keepPace maintains the pace. Nodes exchange their sync times only while one of them is slow, and
+// need neither a leader nor a disk for that.
+func (m *Member) keepPace() {
+	tick := time.NewTicker(m.opt.Heartbeat / 4)
+	defer tick.Stop()
+	for {
+		if m.updatePace() || m.Lease().From.IsZero() { // the first election needs a figure too
+			m.probeLog()
+		}
+		if m.needsExtension() && !m.extensions.asking.Swap(true) {
+			m.done.Go(func() {
+				defer m.extensions.asking.Store(false)
+				m.opt.Logger.Debug("extending the lease outside the log", "err", m.extendLease())
+			})
+		}
+		select {
+		case <-m.life.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// updatePace derives the pace from the latest answers, and asks again. It reports whether any node
+// is slow.
+func (m *Member) updatePace() (alarmed bool) {
+	t, own, servers := &m.pace, m.pace.own(), m.servers()
+	leader, _ := m.leader()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m.notePaceLocked(m.node, own)
+	if time.Since(t.alarmed) > m.opt.Heartbeat {
+		t.site.Store(0)
+		t.leader.Store(0)
+		clear(t.peers)
+		return false
+	}
+	var reachable []time.Duration
+	voters := 0
+	for _, s := range servers {
+		node := nodeOf(s)
+		p := t.peers[node]
+		if s.Suffrage == raft.Voter {
+			if voters++; !p.silent {
+				reachable = append(reachable, p.slowest())
+			}
+		}
+		if node != m.node && !p.asking {
+			p.asking = true
+			t.peers[node] = p
+			m.done.Go(func() { m.askPace(node, own) })
+		}
+	}
+	if len(servers) > 0 { // otherwise Raft is restarting, and the last pace stays
+		t.site.Store(int64(majoritySync(reachable, voters)))
+		t.leader.Store(int64(t.peers[leader].Log))
+	}
+	return true
+}
+
+// majoritySync returns the time within which a majority of the voters sync, or all reachable ones
+// if they are fewer.
+func majoritySync(reachable []time.Duration, voters int) time.Duration {
+	if len(reachable) == 0 {
+		return 0
+	}
+	slices.Sort(reachable)
+	return reachable[min(voters/2, len(reachable)-1)]
+}
+
+func (m *Member) notePaceLocked(node uuid.UUID, syncs paceMessage) {
+	t := &m.pace
+	t.peers[node] = peerPace{paceMessage: syncs, asking: t.peers[node].asking}
+	if syncs.slowest() > m.opt.slowSync() {
+		t.alarmed = time.Now()
+	}
+}
+
+// askPace exchanges sync times with a peer. An older release refuses the call, and counts as fast.
+func (m *Member) askPace(node uuid.UUID, own paceMessage) {
+	ctx, cancel := context.WithTimeout(m.life, m.opt.Heartbeat/2)
+	defer cancel()
+	var answer paceMessage
+	body, err := json.Marshal(own)
+	if err == nil {
+		err = m.post(ctx, node, "/pace", body, &answer)
+	}
+	m.pace.mu.Lock()
+	defer m.pace.mu.Unlock()
+	m.pace.peers[node] = peerPace{silent: true}
+	if err == nil || errors.As(err, new(statusError)) {
+		m.notePaceLocked(node, answer)
+	}
+}
+
+func (m *Member) hearPace(w http.ResponseWriter, r *http.Request) {
+	var told paceMessage
+	if err := json.NewDecoder(io.LimitReader(r.Body, 1024)).Decode(&told); err != nil {
+		http.Error(w, "invalid sync time: "+err.Error(), http.StatusBadRequest)
+		return
+	}
+	m.pace.mu.Lock()
+	m.notePaceLocked(peer(r), told)
+	m.pace.mu.Unlock()
+	m.probeLog()
+	reply(w, m.pace.own())
+}
+
+// probeLog syncs a scratch file beside the Raft log, unless the log itself has just been written.
+// Followers write nothing while the leader waits for its disk, and could not tell whether theirs
+// are slow too. Close does not wait for the probe, because the disk may hang.
+func (m *Member) probeLog() {
+	t := &m.pace
+	if m.life.Err() != nil || !t.log.idleFor(m.opt.Heartbeat/2) || t.probing.Swap(true) {
+		return
+	}
+	path := filepath.Join(serverDir(m.opt.Dir, m.identity().Server), "probe")
+	go func() {
+		defer t.probing.Store(false)
+		_ = t.log.measure(1, func() error { return syncScratch(path) }) // the log reports a failed disk
+	}()
+}
+
+func syncScratch(path string) error {
+	f, err := vfs.OS().OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err = f.WriteAt([]byte{0}, 0); err == nil {
+		err = f.Sync()
+	}
+	return errors.Join(err, f.Close())
+}
+
+// servers returns the latest Raft configuration, or nil while Raft does not run.
+func (m *Member) servers() []raft.Server {
+	if e := m.engine.Load(); e != nil {
+		return e.raft.GetConfiguration().Configuration().Servers
+	}
+	return nil
+}
+
+// nodeOf returns the node of a Raft server, or zero if its address is invalid.
+func nodeOf(s raft.Server) uuid.UUID {
+	node, _ := uuid.Parse(string(s.Address))
+	return node
+}
