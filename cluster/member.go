@@ -60,6 +60,7 @@ type Member struct {
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
 	unreachable atomic.Pointer[string] // see Status.Unreachable; nil while a leader is known
+	deadlock    atomic.Pointer[error]  // see noteDeadlock
 
 	asking      fair.Mutex // held by askAround; guards what follows
 	peersLogged time.Time  // when unreachable was last logged
@@ -123,7 +124,7 @@ func Open(o Options) (*Member, error) {
 	m.lease.Store(new(Lease))
 	m.slowLog.Interval = 10 * time.Minute
 	m.pace.peers, m.extensions.promised = map[uuid.UUID]peerPace{}, map[uuid.UUID]time.Time{}
-	m.logCheck.asked = make(chan struct{})
+	m.logCheck.asked, m.logCheck.ends = make(chan struct{}), map[uuid.UUID]logEnd{}
 	socket, err := network.Listen(o.Listen)
 	if err != nil {
 		m.cancel()
@@ -332,6 +333,9 @@ func (m *Member) Status() Status {
 		s.Health, s.Err = Refused, err
 	}
 	s.Leader, _ = m.leader()
+	if err := m.deadlock.Load(); err != nil && s.Leader == uuid.Nil && s.Err == nil {
+		s.Err = *err
+	}
 	if peers := m.unreachable.Load(); peers != nil && s.Leader == uuid.Nil {
 		s.Unreachable = *peers
 	}

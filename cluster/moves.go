@@ -74,7 +74,7 @@ func (m *Member) hearPeer(w http.ResponseWriter, r *http.Request) {
 	text, _ := io.ReadAll(http.MaxBytesReader(w, r.Body, 1024))
 	a := announcement{node: peer(r), address: string(text), process: r.URL.Query().Get("process")}
 	a.logIndex, _ = strconv.ParseUint(r.URL.Query().Get("log"), 10, 64) // older versions send none
-	out := peersReply{Applied: m.appliedBy(a.node)}
+	out := peersReply{Applied: m.appliedBy(a.node), Awaits: m.awaitedNonvoter()}
 	if err := m.acceptAddress(r.Context(), a, out.Applied); err != nil {
 		out.Objection = err.Error()
 		m.moveLog.Do(func() {
@@ -137,15 +137,17 @@ func (m *Member) acceptAddress(ctx context.Context, a announcement, applied uint
 
 // tellProcess answers askProcess. A copy does not pass for the member.
 func (m *Member) tellProcess(w http.ResponseWriter, r *http.Request) {
-	reply(w, processReply{Process: m.process, Copy: m.copied.Err() != nil, Applied: m.appliedBy(peer(r)), LogIndex: m.logIndex()})
+	end := m.logEnd()
+	reply(w, processReply{Process: m.process, Copy: m.copied.Err() != nil, Applied: m.appliedBy(peer(r)), LogIndex: end.index, LogTerm: end.term})
 }
 
 type processReply struct {
 	Process string `json:"process"`
 	Copy    bool   `json:"copy"`
-	// Older versions send neither of these.
+	// Older versions send none of these.
 	Applied  uint64 `json:"applied"`   // meta.Lease.Applied of the asking node
 	LogIndex uint64 `json:"log_index"` // of the last entry in the answering node's Raft log
+	LogTerm  uint64 `json:"log_term"`  // of that entry
 }
 
 // processAt reports whether a node runs at an address, and which process it is. That is "" for an

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"slices"
@@ -30,9 +31,12 @@ type announcement struct {
 // peersReply is the answer. Older versions send only known.
 type peersReply struct {
 	known
-	Dialed    []identity.Peer `json:"dialed"`    // Peers, with the moves that are not recorded yet
-	Objection string          `json:"objection"` // why the address was not accepted
-	Applied   uint64          `json:"applied"`   // meta.Lease.Applied of the announcing node
+	from uuid.UUID // set by the receiver; a peer may have several addresses
+
+	Dialed    []identity.Peer `json:"dialed"`          // Peers, with the moves that are not recorded yet
+	Objection string          `json:"objection"`       // why the address was not accepted
+	Applied   uint64          `json:"applied"`         // meta.Lease.Applied of the announcing node
+	Awaits    uuid.UUID       `json:"awaits,omitzero"` // see Member.awaitedNonvoter
 }
 
 // askAround exchanges addresses with every peer. It runs while no leader is known: a node that was
@@ -53,6 +57,7 @@ func (m *Member) askAround(timeout time.Duration) (accepted bool, objection stri
 	var unreachable []string
 	answered, refused := false, false
 	m.hints = nil
+	awaited := map[uuid.UUID]uuid.UUID{m.node: m.awaitedNonvoter()}
 	for i, r := range replies {
 		if errs[i] != nil {
 			recorded := slices.ContainsFunc(peers, func(p identity.Peer) bool { return p.Address == addresses[i] })
@@ -62,7 +67,7 @@ func (m *Member) askAround(timeout time.Duration) (accepted bool, objection stri
 			}
 			continue
 		}
-		answered = true
+		answered, awaited[r.from] = true, r.Awaits
 		if m.soleVoter() && r.Objection == "" && outdatedLog(m.logIndex(), r.Applied) { // it needs no vote, so it cannot abstain
 			r.Objection = "the node at " + addresses[i] + ` has newer cluster state; if that node has no quorum, see "isergate cluster recover --help"`
 		}
@@ -86,6 +91,7 @@ func (m *Member) askAround(timeout time.Duration) (accepted bool, objection stri
 			return false, "", err
 		}
 	}
+	m.noteDeadlock(slices.Collect(maps.Values(awaited)))
 	m.reportUnreachable(strings.Join(unreachable, ", "))
 	if refused = refused && !answered && !m.soleVoter(); refused && !m.refused.Swap(true) {
 		m.opt.Logger.Error("peers reject this node: it was removed from the cluster, or the cluster was recovered without it")
@@ -104,7 +110,10 @@ func (m *Member) announce(addresses []string, timeout time.Duration) ([]peersRep
 	var asked sync.WaitGroup
 	for i, address := range addresses {
 		asked.Go(func() {
-			r, err := m.postAt(ctx, address, path, m.opt.Advertise, func(found uuid.UUID) bool { return found != m.node })
+			r, err := m.postAt(ctx, address, path, m.opt.Advertise, func(found uuid.UUID) bool {
+				replies[i].from = found
+				return found != m.node
+			})
 			if err == nil && (r.status != http.StatusOK || json.Unmarshal(r.body, &replies[i]) != nil) {
 				err = fmt.Errorf("invalid response with status %d", r.status)
 			}

@@ -71,6 +71,8 @@ func Health(status cluster.Status) (health, trouble string) {
 		return string(status.Health), status.Err.Error() + ". Stop this gateway. To add this machine as another node, " + anew
 	case status.Health == cluster.Refused:
 		return string(status.Health), "its peers reject it. If it was removed while it was offline, " + anew + ". If the cluster was recovered without it, see \"isergate cluster leave --help\""
+	case errors.Is(status.Err, cluster.ErrOutdatedVoters):
+		return "outdated", status.Err.Error()
 	case status.Err != nil:
 		return string(status.Health), status.Err.Error()
 	case !status.Lease.Holds(time.Now()):
