@@ -262,17 +262,29 @@ func mayRecover(ctx context.Context, left *cluster.Remains, others []Remains) er
 		}
 		here = append(here, r.Node)
 	}
-	votes := 0
-	for _, id := range left.Voters {
-		if slices.Contains(here, id) {
-			votes++
-		}
-	}
+	votes := usableVotes(left, others)
 	waits := slices.ContainsFunc(left.State.Configurations, func(c *meta.Configuration) bool { return c.Recovered }) // for a node that did not come back after an earlier recovery
 	if votes > len(left.Voters)/2 && !waits {
 		return api.Errorf(api.CodeConflict, "%d of %d voters survive, which is a majority: no recovery is needed; start their gateways, with --cluster-peers if their addresses have changed", votes, len(left.Voters))
 	}
 	return noneRuns(ctx, left)
+}
+
+// usableVotes counts the survivors that can help to elect a leader. A voter that was set back to an
+// earlier disk supports only the newest log, and so nobody if that is a nonvoter's.
+func usableVotes(left *cluster.Remains, others []Remains) (votes int) {
+	electable := slices.Contains(left.Voters, left.Node)
+	if electable {
+		votes++
+	}
+	others = slices.DeleteFunc(slices.Clone(others), func(r Remains) bool { return !slices.Contains(left.Voters, r.Node) })
+	electable = electable || slices.ContainsFunc(others, func(r Remains) bool { return r.Term == left.Term && r.Index == left.Index })
+	for _, r := range others {
+		if l := left.State.Lease(r.Node); electable || l == nil || r.Index >= l.Applied {
+			votes++
+		}
+	}
+	return votes
 }
 
 // noneRuns returns an error if another node still listens.

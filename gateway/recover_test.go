@@ -171,3 +171,31 @@ func TestDirectoryOfAnotherUser(t *testing.T) {
 		t.Errorf("the directory of another user: %v", err)
 	}
 }
+
+func TestOutdatedVotersAreNoMajority(t *testing.T) {
+	a, b, c, nonvoter := uuid.New(), uuid.New(), uuid.New(), uuid.New()
+	state := new(meta.State)
+	for _, node := range []uuid.UUID{a, b, c} {
+		meta.Put(&state.Leases, &meta.Lease{Node: node, Applied: 90})
+	}
+	for name, x := range map[string]struct {
+		here  uuid.UUID
+		ends  map[uuid.UUID]uint64 // of the other survivors' logs; this node's ends at 100
+		votes int
+	}{
+		"all voters are outdated":    {nonvoter, map[uuid.UUID]uint64{a: 50, b: 50, c: 50}, 0},
+		"two are outdated":           {nonvoter, map[uuid.UUID]uint64{a: 50, b: 50, c: 95}, 1},
+		"they only lag":              {nonvoter, map[uuid.UUID]uint64{a: 90, b: 95, c: 95}, 3},
+		"a voter has the same log":   {nonvoter, map[uuid.UUID]uint64{a: 50, b: 50, c: 100}, 3},
+		"a voter has the newest log": {a, map[uuid.UUID]uint64{b: 50, nonvoter: 50}, 2},
+	} {
+		var others []Remains
+		for node, end := range x.ends {
+			others = append(others, Remains{Node: node, Term: 2, Index: end})
+		}
+		left := &cluster.Remains{Node: x.here, Term: 2, Index: 100, State: state, Voters: []uuid.UUID{a, b, c}}
+		if got := usableVotes(left, others); got != x.votes {
+			t.Errorf("%s: %d votes, want %d", name, got, x.votes)
+		}
+	}
+}
