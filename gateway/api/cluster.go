@@ -33,7 +33,7 @@ type AuthorityService interface {
 // Cluster describes a cluster.
 type Cluster struct {
 	Member bool          `json:"member"`           // false: the node serves alone
-	Health string        `json:"health,omitempty"` // of the node's part: working, moving, cut off, stalled, failed, refused or removed
+	Health string        `json:"health,omitempty"` // of the node's part: working, moving, cut off, outdated, stalled, failed, refused or removed
 	Error  string        `json:"error,omitempty"`
 	Nodes  []ClusterNode `json:"nodes"`
 
