@@ -48,6 +48,8 @@ func (n *Node) unready(topology fleet.Topology) string {
 		return "stopping"
 	} else if n.unjoined.Load() != nil {
 		return "not joined"
+	} else if n.engine.JournalStalled() >= unhealthyAfter { // a hung disk is unhealthy too
+		return "journal disk full"
 	}
 	var s api.Status
 	topology.Describe(&s) // sets these fields only if something is wrong
