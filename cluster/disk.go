@@ -130,7 +130,11 @@ func (e *engine) watch() {
 		pace := e.m.Pace()
 		e.setElectionTimeout(pace.Commit(e.m.opt.Heartbeat))
 		if busy := e.disk.busy(); busy > pace.Write(e.m.opt.StallAfter) { // a leader cannot hand over: Raft waits for the disk
-			e.end(Stalled, fmt.Errorf("cluster: the Raft log disk has been unresponsive for %v", busy.Round(time.Millisecond)))
+			err := fmt.Errorf("cluster: the Raft log disk has been unresponsive for %v", busy.Round(time.Millisecond))
+			if full := e.disk.Full(); full != nil {
+				err = fmt.Errorf("cluster: the Raft log disk is full: %w: free space in %s", full, e.m.opt.Dir)
+			}
+			e.end(Stalled, err)
 			return
 		}
 		if leader, _ := e.raft.LeaderWithID(); leader == "" || e.raft.State() != raft.Candidate {

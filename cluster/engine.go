@@ -25,6 +25,8 @@ type store interface {
 	raft.LogStore
 	raft.StableStore
 	IsMonotonic() bool
+	WaitForRoom(context.Context)
+	Full() error
 	Close() error
 }
 
@@ -113,6 +115,7 @@ func (m *Member) start(s store) (*engine, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.WaitForRoom(m.life)
 	e := &engine{m: m, ends: make(chan ending, 1), machine: meta.NewMachine()}
 	e.disk = &disk{store: s, meter: &m.pace.log, fail: func(err error) { e.end(Failed, err) }, emptied: e.emptied}
 	if e.stream, err = m.endpoint.Open(m.protocol("raft")); err != nil {

@@ -13,11 +13,13 @@ import (
 	"github.com/google/uuid"
 	"golang.org/x/time/rate"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/cluster/identity"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/network"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // Errors of a Member, besides those of package meta.
@@ -210,6 +212,13 @@ func (m *Member) supervise(e *engine, s store) {
 // resume starts an engine. If that fails, it returns nil once the member is closed.
 func (m *Member) resume(s store) *engine {
 	e, err := m.start(s)
+	for vfs.IsFull(err) { // Raft creates a file at each start
+		m.trouble.Store(&trouble{Stalled, err})
+		if backoff.Sleep(m.life, m.opt.Heartbeat) != nil {
+			return nil
+		}
+		e, err = m.start(s)
+	}
 	if err != nil {
 		m.trouble.Store(&trouble{Failed, err})
 		m.opt.Logger.Error("this node stopped participating in the cluster", "state", Failed, "err", err)
@@ -296,7 +305,7 @@ type Health string
 // What may be with a member.
 const (
 	Working Health = "working"
-	Stalled Health = "stalled" // the disk of its log does not answer; it goes on by itself
+	Stalled Health = "stalled" // the disk of its log does not answer, or is full; it goes on by itself
 	Failed  Health = "failed"  // until the process is started again: a write failed, or a newer program wrote the log
 	Removed Health = "removed" // the cluster goes on without this node, for ever
 	Refused Health = "refused" // the others do not take this node for one of theirs: it was removed while it was away, or they were recovered without it, or it is a copy (ErrCopy)

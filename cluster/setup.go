@@ -11,6 +11,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/hashicorp/raft"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/cluster/identity"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/raftlog"
@@ -52,6 +53,7 @@ func newServer(dir string) (uuid.UUID, *raftlog.Store, error) {
 	if err := os.MkdirAll(serverDir(dir, server), 0o700); err != nil {
 		return server, nil, fmt.Errorf("cluster: %w", err)
 	}
+	vfs.NoCopy(vfs.OS(), serverDir(dir, server))
 	s, err := raftlog.Create(logPath(dir, server))
 	return server, s, err
 }

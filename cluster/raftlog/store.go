@@ -16,6 +16,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -91,6 +92,11 @@ type Store struct {
 	db   *bbolt.DB
 	file *os.File
 
+	path     string
+	pageSize int
+	pause    atomic.Pointer[func() error] // see WaitForRoom
+	full     atomic.Pointer[error]        // see Full
+
 	write    fair.Mutex // one write after the other; taken before mu
 	failed   error      // guarded by write: the first failure is final
 	voteTerm []byte     // guarded by write: see Set
@@ -133,7 +139,7 @@ func Open(path string) (*Store, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, fmt.Errorf("raftlog: %w", err)
 	}
-	s := &Store{values: make(map[string][]byte)}
+	s := &Store{path: path, values: make(map[string][]byte)}
 	if err := s.load(path); err != nil {
 		s.abandon()
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -145,17 +151,13 @@ func Open(path string) (*Store, error) {
 // was cut, with a signal: both are damage here.
 func (s *Store) load(path string) (err error) {
 	defer caught(&err)()
-	options := &bbolt.Options{Timeout: time.Second, OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
-		var err error
-		s.file, err = os.OpenFile(name, flag&^os.O_CREATE, mode)
-		return s.file, err
-	}}
-	if s.db, err = bbolt.Open(path, 0o600, options); err != nil {
+	if s.db, err = bbolt.Open(path, 0o600, s.options()); err != nil {
 		if errors.Is(err, bbolterrors.ErrTimeout) {
 			return fmt.Errorf("raftlog: another process has the log open: %w", err)
 		}
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
+	s.pageSize = s.db.Info().PageSize
 	return s.db.View(func(tx *bbolt.Tx) error {
 		log, values := tx.Bucket(bucketLog), tx.Bucket(bucketValues)
 		if log == nil || values == nil {
@@ -182,6 +184,15 @@ func (s *Store) load(path string) (err error) {
 			return nil
 		})
 	})
+}
+
+// options make bbolt open an existing file, and leave it in s.file.
+func (s *Store) options() *bbolt.Options {
+	return &bbolt.Options{Timeout: time.Second, OpenFile: func(name string, flag int, mode os.FileMode) (*os.File, error) {
+		var err error
+		s.file, err = os.OpenFile(name, flag&^os.O_CREATE, mode)
+		return s.file, err
+	}}
 }
 
 // caught makes errors of panics and of faults in mapped memory, until what it returns is called, deferred.
@@ -215,6 +226,7 @@ func (s *Store) abandon() {
 }
 
 // update writes, durably when it returns nil. The caller holds write. The first failure is final: what a failed sync has left is not known.
+// For a full disk, see WaitForRoom.
 func (s *Store) update(change func(log, values *bbolt.Bucket) error) (err error) {
 	if s.failed != nil {
 		return s.failed
@@ -226,9 +238,11 @@ func (s *Store) update(change func(log, values *bbolt.Bucket) error) (err error)
 		}
 	}()
 	defer caught(&err)()
-	err = s.db.Update(func(tx *bbolt.Tx) error { return change(tx.Bucket(bucketLog), tx.Bucket(bucketValues)) })
-	simsync.Done(s.file.Name()) // bbolt has synced the data,
-	simsync.Done(s.file.Name()) // and then the page that points to it
+	err = s.untilRoom(func() error {
+		return s.db.Update(func(tx *bbolt.Tx) error { return change(tx.Bucket(bucketLog), tx.Bucket(bucketValues)) })
+	})
+	simsync.Done(s.path) // bbolt has synced the data,
+	simsync.Done(s.path) // and then the page that points to it
 	return err
 }
 
