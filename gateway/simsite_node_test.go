@@ -44,6 +44,7 @@ type simNode struct {
 
 	syncDelay      atomic.Int64 // nanoseconds that a sync takes on the journal's disk
 	everySyncDelay atomic.Int64 // likewise for every sync of any file: see slowDown
+	diskFull       atomic.Bool  // see failIfFull
 	// bucketFault, if set, is called before each request of this node, which fails with its error.
 	bucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
@@ -222,7 +223,7 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	m := machine{
 		engine: func(o *cache.Options) {
 			o.PrivateMapExtents = n.site.w.privateExtents
-			o.FS, o.HomeStore = vfs.Faulty(n.disk, n.delaySync), n.maps
+			o.FS, o.HomeStore = vfs.Faulty(vfs.Faulty(n.disk, n.delaySync), n.failIfFull), n.maps
 		},
 		openBucket: p.openBucket, listenAPI: p.listenAPI, sharesProcess: true,
 	}
