@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -296,8 +297,10 @@ func TestLeaseClock(t *testing.T) {
 // memory is a store that forgets.
 type memory struct{ *raft.InmemStore }
 
-func (memory) IsMonotonic() bool { return true }
-func (memory) Close() error      { return nil }
+func (memory) IsMonotonic() bool           { return true }
+func (memory) Close() error                { return nil }
+func (memory) Full() error                 { return nil }
+func (memory) WaitForRoom(context.Context) {}
 
 // When an entry was written to the log counts for the newest one in its place, and not for one that gave way.
 func TestStored(t *testing.T) {
