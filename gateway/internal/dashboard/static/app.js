@@ -56,6 +56,9 @@ or repair the network. If all are running, look for stalled disks or overload.
 Only if a majority is lost for good, follow [Lost quorum](recover/disaster-recovery.md#lost-quorum). For a removed node or a
 failed disk, \`isergate cluster list\` gives the remedy.
 
+If the problem says that the membership is \`outdated\`, the voters were started from snapshots, and only a node without a vote has the newest
+cluster state. Waiting does not help. Follow [Lost quorum](recover/disaster-recovery.md#lost-quorum) with all nodes as survivors, and recover on the node that the problem names.
+
 ## site_taken_over
 
 **Critical** (\`IsergateSiteTakenOver\`). A standby was promoted while this site was active, and it does not get the writes that hosts send here.
@@ -126,9 +129,9 @@ Stop no other node, and read \`journalctl -u isergate\` on the node. It may be r
 
 ## node_slow
 
-**Warning** (\`IsergateNodeSlow\`). For about 15 s, the node's disk syncs or network round trips took over 20 ms and five times its peers'.
+**Warning** (\`IsergateNodeSlow\`). For about 15 s, the node's disk syncs, network round trips or waits for a CPU took over 20 ms and five times its peers'.
 A node that is busier than its peers is allowed 100 ms. The slow node hands over its volumes and leadership, and writes wait for it only if \`quorum\` needs it.
-Repair the disk or link, and stop no other node. It returns after 30 s at normal speed; each relapse doubles that, up to 32 minutes.
+The problem says which it is. Repair the disk or link, or give the node more CPU than the guests beside it, and stop no other node. It returns after 30 s at normal speed; each relapse doubles that, up to 32 minutes.
 
 ## too_few_copies
 
