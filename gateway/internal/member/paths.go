@@ -1,7 +1,9 @@
 package member
 
 import (
+	"cmp"
 	"context"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -25,20 +27,26 @@ func (m *Member) PortalGroup(ctx context.Context) (uint16, bool) {
 }
 
 // portGroups returns what tells initiators of a volume's paths: each node is a group, and its owner's is the one to prefer. The others forward.
-func (m *Member) portGroups(id uuid.UUID) (groups []scsi.PortGroup) {
+func (m *Member) portGroups(id uuid.UUID) []scsi.PortGroup {
 	s := m.Raft.State()
-	c := s.Configuration(id)
-	lives := func(node uuid.UUID) bool {
+	return groupsOf(s, s.Configuration(id), func(node uuid.UUID) bool {
 		if node == m.Raft.ID() { // if it is cut off it does not hear that its lease has expired
 			return m.leased()
 		}
 		return online(s, node)
-	}
+	})
+}
+
+func groupsOf(s *meta.State, c *meta.Configuration, lives func(uuid.UUID) bool) (groups []scsi.PortGroup) {
 	for _, node := range s.Nodes {
+		tag := node.Group
+		if node.State != meta.Up && !lives(node.ID) {
+			node = cmp.Or(successorAtPortal(s, node), node)
+		}
 		if node.State == meta.Gone || node.Witness {
 			continue
 		}
-		g := scsi.PortGroup{ID: node.Group, Ports: []uint16{node.Group}, State: scsi.Unavailable, Others: []scsi.AccessState{scsi.ActiveOptimized, scsi.ActiveNonOptimized, scsi.Transitioning}}
+		g := scsi.PortGroup{ID: tag, Ports: []uint16{tag}, State: scsi.Unavailable, Others: []scsi.AccessState{scsi.ActiveOptimized, scsi.ActiveNonOptimized, scsi.Transitioning}}
 		switch {
 		case c == nil || !lives(node.ID):
 		case c.Owner == node.ID:
@@ -51,6 +59,21 @@ func (m *Member) portGroups(id uuid.UUID) (groups []scsi.PortGroup) {
 		groups = append(groups, g)
 	}
 	return groups
+}
+
+// successorAtPortal returns the latest node that has taken over a portal address of an old one, or nil.
+// Linux reconnects to that address and keeps the old node's group number. It fails the path unless that
+// group is still reported, so the group shows the successor's state.
+func successorAtPortal(s *meta.State, old *meta.Node) (latest *meta.Node) {
+	inherited := func(p meta.Portal) bool {
+		return slices.ContainsFunc(old.Portals, func(q meta.Portal) bool { return q.Address == p.Address })
+	}
+	for _, n := range s.Nodes {
+		if n.State != meta.Gone && n.Group > cmp.Or(latest, old).Group && slices.ContainsFunc(n.Portals, inherited) {
+			latest = n
+		}
+	}
+	return latest
 }
 
 // BestGroup returns the portal group of the node that owns the most of a target's volumes; 0: nobody does, or it is this one.
