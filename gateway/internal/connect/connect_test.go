@@ -34,7 +34,8 @@ func TestNamesStayText(t *testing.T) {
 
 func TestMultipathStanzaIsTheShippedOne(t *testing.T) {
 	shipped, err := os.ReadFile("../../../deploy/multipath/isergate.conf")
-	if _, stanza, found := strings.Cut(string(shipped), "\ndevices"); !found || !strings.Contains(source, stanza) {
+	text, _ := Text("multipath", Host{Portals: []string{"a:3260"}})
+	if _, stanza, found := strings.Cut(string(shipped), "\ndevices"); !found || !strings.Contains(text, stanza) {
 		t.Errorf("hosts.tmpl differs from the shipped file (%v)", err)
 	}
 }

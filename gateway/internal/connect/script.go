@@ -1,11 +1,13 @@
 package connect
 
 import (
-	_ "embed"
+	"embed"
+	"fmt"
 	"strings"
 	"text/template"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // Setup is what the script of a Linux host is made from.
@@ -23,16 +25,20 @@ type Login struct {
 	Disks  []api.Attachment
 }
 
-//go:embed script.tmpl
-var scriptSource string
+//go:embed script.tmpl steps.tmpl
+var scriptFiles embed.FS
 
-var script = template.Must(template.Must(templates.Clone()).New("script").Funcs(template.FuncMap{"device": api.MultipathDevice}).Parse(scriptSource))
+var scripts = template.Must(template.Must(templates.Clone()).Funcs(template.FuncMap{
+	"sectors":      func(bytes int64) int64 { return bytes / 512 },
+	"naaPrefix":    func() string { return fmt.Sprintf("%x", scsi.Identity{}.NAA())[:7] }, // the format and the company ID
+	"mountOptions": func() string { return api.MountOptions },
+}).ParseFS(scriptFiles, "*.tmpl"))
 
-// Script returns a shell script that sets up multipath and the udev rule, logs in, and waits for the
-// disks. It can be repeated, and writes to no disk.
+// Script returns a shell script that brings a host's logins, paths and multipath devices in line with
+// s, and fails unless every disk then has working paths. It can be repeated, and writes to no disk.
 func Script(s Setup) (string, error) {
 	var b strings.Builder
-	err := script.Execute(&b, s)
+	err := scripts.ExecuteTemplate(&b, "script.tmpl", s)
 	return b.String(), err
 }
 

@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,18 +11,50 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// stubs record their arguments. Node records do not exist, and logins exit with $login.
+// These tests check the script's decisions on a host that is a directory. The site lab runs it on a real one.
+
+// stubs record their arguments. Node records do not exist, and the command $broken fails.
 const stubs = `
-for p in multipath multipathd udevadm sleep systemctl; do eval "$p() { :; }"; done
-iscsiadm() { printf '%s\n' "$*" >>calls; case "$*" in *--login) return $login;; *3260) return 21;; esac; }
+for p in multipath udevadm sleep sync findmnt; do eval "$p() { echo $p \"\$*\" >>calls; [ \"$p \${1-}\" != \"\$broken\" ]; }"; done
+seq() { echo 1 15; }
+iscsiadm() { printf '%s\n' "$*" >>calls; case "$*" in *3260) return 21;; esac; }
+multipathd() { echo multipathd "$*" >>calls; case "$*" in show*) cat "multipathd/$2";; esac; }
 `
 
-// runScript runs a script from standard input, on a machine with that initiator name and the disk 6a.
-func runScript(t *testing.T, s Setup, initiator, login string) (out, calls string, _ error) {
+const (
+	session = "sys/class/iscsi_session/session1/"
+	path    = session + "device/target0/0:0:0:7/"
+)
+
+// connectedHost has the disk of testSetup, through one path.
+var connectedHost = map[string]string{
+	"etc/iscsi/initiatorname.iscsi": "## comment\nInitiatorName=iqn.a",
+	session + "targetname":          "iqn.t",
+	session + "state":               "LOGGED_IN",
+	"sys/class/iscsi_connection/connection1:0/persistent_address": "::1",
+	"sys/class/iscsi_connection/connection1:0/persistent_port":    "3260",
+	path + "wwid":                 "naa.6a",
+	path + "block/sda/size":       "2048",
+	"sys/block/sda/device/delete": "",
+	"sys/block/sda/holders/dm-0":  "",
+	"sys/block/dm-0/slaves/sda":   "",
+	"sys/block/dm-0/size":         "2048",
+	"sys/block/dm-0/dm/name":      "mpatha",
+	"sys/block/dm-0/dm/uuid":      "mpath-36a",
+	api.MultipathDevice("6a"):     "",
+	"multipathd/daemon":           "pid 1 idle",
+	"multipathd/paths":            "36a:sda:active",
+	"multipathd/maps":             "36a:dm-0",
+	"lib/udev/scsi_id":            "#!/bin/sh\nexit 1",
+}
+
+// runScript runs a script from standard input, on connectedHost with some files changed.
+func runScript(t *testing.T, s Setup, changes map[string]string, broken string) (out, calls string, _ error) {
 	t.Helper()
-	dir := t.TempDir()
-	for name, text := range map[string]string{"etc/iscsi/initiatorname.iscsi": "## comment\nInitiatorName=" + initiator + "\n", api.MultipathDevice("6a"): ""} {
-		if path := filepath.Join(dir, name); os.MkdirAll(filepath.Dir(path), 0o700) != nil || os.WriteFile(path, []byte(text), 0o600) != nil {
+	dir, files := t.TempDir(), maps.Clone(connectedHost)
+	maps.Copy(files, changes)
+	for name, text := range files {
+		if path := filepath.Join(dir, name); os.MkdirAll(filepath.Dir(path), 0o700) != nil || os.WriteFile(path, []byte(text+"\n"), 0o700) != nil {
 			t.Fatal("cannot write", path)
 		}
 	}
@@ -29,8 +62,9 @@ func runScript(t *testing.T, s Setup, initiator, login string) (out, calls strin
 	if err != nil {
 		t.Fatal(err)
 	}
+	relative := strings.NewReplacer("/etc/", "etc/", "/dev/disk/", "dev/disk/", "/sys/", "sys/", "/run/", "run/", "/lib/", "lib/", "has mpathconf", "false")
 	cmd := exec.Command("sh")
-	cmd.Dir, cmd.Stdin = dir, strings.NewReader("login="+login+stubs+strings.NewReplacer("/etc/", "etc/", "/dev/disk/", "dev/disk/").Replace(text))
+	cmd.Dir, cmd.Stdin = dir, strings.NewReader("broken="+shell(broken)+stubs+relative.Replace(text))
 	said, err := cmd.CombinedOutput()
 	recorded, _ := os.ReadFile(dir + "/calls")
 	return string(said), string(recorded), err
@@ -39,42 +73,57 @@ func runScript(t *testing.T, s Setup, initiator, login string) (out, calls strin
 func testSetup(initiator, secret string) Setup {
 	return Setup{
 		Host: initiator, Initiator: initiator, Paths: []api.Path{{Address: "[::1]:3260", Online: true}, {Address: "down:3260"}},
-		Logins: []Login{{Target: "iqn.t", CHAP: &api.Credentials{User: "u", Secret: secret, MutualUser: "m", MutualSecret: secret}, Disks: []api.Attachment{{Volume: "db", NAA: "6a"}}}},
+		Logins: []Login{{
+			Target: "iqn.t", CHAP: &api.Credentials{User: "u", Secret: secret, MutualUser: "m", MutualSecret: secret},
+			Disks: []api.Attachment{{Volume: "db", NAA: "6a", LUN: 7, SizeBytes: 1 << 20}},
+		}},
 	}
 }
 
 func TestScriptKeepsTextAsText(t *testing.T) {
 	const initiator, secret = `iqn.a'$(exit)"\n;*`, "a'$(exit)\"\n) `exit` \\"
-	out, calls, err := runScript(t, testSetup(initiator, secret), strings.ToUpper(initiator), "0")
+	out, calls, err := runScript(t, testSetup(initiator, secret), map[string]string{"etc/iscsi/initiatorname.iscsi": "InitiatorName=" + strings.ToUpper(initiator)}, "")
 	for _, want := range []string{"-p [::1]:3260 -o new", "password -v " + secret + "\n", "password_in -v " + secret + "\n", "-p [::1]:3260 --login", "-p down:3260 -o new"} {
 		if err != nil || !strings.Contains(calls, want) {
 			t.Errorf("%v: want %s in:\n%s%s", err, want, calls, out)
 		}
 	}
-	if strings.Contains(calls, "down:3260 --login") || !strings.Contains(out, "no path through down:3260") || !strings.Contains(out, "db is dev/disk/") {
+	if strings.Contains(calls, "down:3260 --login") || !strings.Contains(out, "no path through down:3260") || strings.Contains(out, "through [::1]") || !strings.Contains(out, "db is dev/disk/") {
 		t.Errorf("with an offline node:\n%s%s", calls, out)
 	}
 }
 
 func TestScriptOutcomes(t *testing.T) {
-	s := testSetup("iqn.a", "secret")
-	if out, calls, err := runScript(t, s, "iqn.b", "0"); err == nil || calls != "" || !strings.Contains(out, "is not host iqn.a") {
-		t.Errorf("on another host: %v\n%s%s", err, calls, out)
-	}
-	for login, warns := range map[string]bool{"15": false, "8": true} {
-		if out, _, err := runScript(t, s, "iqn.a", login); err != nil || strings.Contains(out, "through [::1]:3260") != warns {
-			t.Errorf("a login exits with %s: %v\n%s", login, err, out)
+	type files = map[string]string
+	detached := files{path + "wwid": "naa.6b"}
+	for name, c := range map[string]struct {
+		files              files
+		broken             string
+		says, calls, never string // it succeeds if it says "db is"
+	}{
+		"connected":           {says: "db is", calls: "initial_login_retry_max", never: "multipath -f"},
+		"another host":        {files: files{"etc/iscsi/initiatorname.iscsi": "InitiatorName=iqn.b"}, says: "is not host iqn.a", never: " "},
+		"no multipathd":       {files: files{"multipathd/daemon": ""}, says: "multipathd does not answer", never: "--login"},
+		"a step fails":        {broken: "multipath -a", says: "failed to configure multipath", never: "--login"},
+		"no login":            {files: files{session + "state": "FAILED"}, says: "no login has succeeded", calls: "--logout", never: "--rescan"},
+		"no map":              {files: files{"multipathd/maps": ""}, says: "disk db has not appeared", never: "resize"},
+		"a map without paths": {files: files{"multipathd/paths": "36a:sda:undef"}, says: "disk db has no working path", never: "resize"},
+		"a small map":         {files: files{"sys/block/dm-0/size": "1024"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
+		"a stale map":         {files: detached, says: "db is", calls: "multipath -f mpatha", never: "--logout"},
+		"a stale map in use":  {files: detached, broken: "multipath -f", says: "mpatha is still in use", calls: "disablequeueing map mpatha", never: "--rescan"},
+		"a newer disk":        {files: files{path + "wwid": "naa.6b", "lib/udev/scsi_id": "#!/bin/sh\necho 36b"}, says: "db is", never: "mpatha"},
+	} {
+		out, calls, err := runScript(t, testSetup("iqn.a", "secret"), c.files, c.broken)
+		if (err == nil) != (c.says == "db is") || !strings.Contains(out, c.says) || !strings.Contains(calls, c.calls) || strings.Contains(calls, c.never) {
+			t.Errorf("%s: %v\n%s%s", name, err, calls, out)
 		}
-	}
-	s.Logins[0].Disks[0].NAA = "6b"
-	if out, _, err := runScript(t, s, "iqn.a", "0"); err == nil || !strings.Contains(out, "disk db has not appeared") {
-		t.Errorf("without the disk: %v\n%s", err, out)
 	}
 }
 
 func TestUdevRuleIsTheShippedOne(t *testing.T) {
 	shipped, err := os.ReadFile("../../../deploy/udev/99-isergate.rules")
-	if _, rule, found := strings.Cut(string(shipped), "\nACTION"); !found || !strings.Contains(scriptSource, rule) {
-		t.Errorf("script.tmpl differs from the shipped file (%v)", err)
+	text, _ := Script(testSetup("iqn.a", "secret"))
+	if _, rule, found := strings.Cut(string(shipped), "\nACTION"); !found || !strings.Contains(text, rule) {
+		t.Errorf("the script differs from the shipped file (%v)", err)
 	}
 }
