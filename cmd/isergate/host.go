@@ -86,9 +86,11 @@ func (c *cli) hostConnect() *cobra.Command {
 
   isergate host connect db1 | ssh root@db1 sh
 
-The default is for Linux with open-iscsi and multipath-tools. It sets up multipath and a udev rule, logs
-in to every node now and at each boot, and prints each disk's device. It formats nothing, and refuses to
-run on another host. Run it again after attaching a volume or adding a node.`,
+The default is for Linux with open-iscsi and multipath-tools. It sets up multipath and a udev rule, and
+logs in to every node now and at each boot, for as long as that takes. It adds new disks, grows resized
+ones, removes detached ones, and prints each disk's device. It fails if a disk has no working path.
+It formats nothing, and refuses to run on another host. Run it again after any such change, and after
+adding or removing a node.`,
 	}
 	kind := cmd.Flags().String("for", "multipath", "`KIND` of host: "+strings.Join(api.ConnectKinds(), ", "))
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
@@ -131,23 +133,6 @@ func (f *hostFlag) attach(ctx context.Context, node *api.Client, v *api.Volume) 
 		v.Mappings = now.Mappings
 	}
 	return &a, nil
-}
-
-// printHostSteps says what to run on a named host. Only a blank disk gets the commands that format it.
-// Names of hosts and volumes need no quoting in a shell.
-func printHostSteps(w io.Writer, a api.Attachment, blank bool) {
-	device := api.MultipathDevice(a.NAA)
-	fmt.Fprintf(w, "\nTo connect a Linux host that has open-iscsi and multipath-tools:\n  isergate host connect %s | ssh root@%[1]s sh\n", a.HostName)
-	if !blank {
-		fmt.Fprintf(w, "The disk then is %s.\n", device)
-		return
-	}
-	fmt.Fprintf(w, `Then, to format and mount the disk, run on %s:
-  DISK=%s
-  mkfs.ext4 $DISK
-  echo "$DISK /srv/%s ext4 _netdev,X-mount.mkdir 0 2" >>/etc/fstab
-  mount /srv/%[3]s
-`, a.HostName, device, a.Volume)
 }
 
 // hostOf returns the name of a host, or else its initiator name.

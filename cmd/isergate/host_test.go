@@ -17,7 +17,7 @@ func TestHostCommands(t *testing.T) {
 	s.ok("host add db1 InitiatorName="+hostInitiator, "--host db1")
 	s.exits(exitFailed, "host connect db1", "no volume is attached")
 
-	created := s.ok("volume create db --size 1MiB --host db1", "attached to db1", "isergate host connect db1 |", "mkfs.ext4", "/srv/db ext4 _netdev")
+	created := s.ok("volume create db --size 1MiB --host db1", "attached to db1", "isergate host connect db1 |", "mkfs.ext4", "/srv/db ext4 "+api.MountOptions)
 	a := decoded[api.Attachment](t, s.ok("volume attach db db1 -o json"))
 	if !strings.Contains(created, "DISK="+api.MultipathDevice(a.NAA)) || strings.Contains(created, a.CHAP.Secret) {
 		t.Errorf("the steps must have the device, and not the secret:\n%s", created)

@@ -17,7 +17,8 @@ func (c *cli) volumeRevert() *cobra.Command {
 protection and schedules. A snapshot of the replaced content is taken first, and the command prints
 how to return to it. If the command is interrupted, repeat it.
 
-It is refused while a host is logged in to a target of the volume: unmount the disk, and log out.
+It is refused while a host is logged in to a target of the volume. The command then prints the steps
+that take this disk from its hosts and give it back. Their other disks stay in use.
 
 ` + atHelp,
 	}
@@ -31,7 +32,9 @@ It is refused while a host is logged in to a target of the volume: unmount the d
 		stop := c.volumeProgress(ctx, node, "revert", volume)
 		done, err := node.RevertVolume(ctx, volume, api.RevertVolume{At: to.At, Snapshot: to.Snapshot, IgnoreOffline: *ignoreOffline})
 		stop()
-		if err != nil {
+		if api.ReasonOf(err) == api.ReasonVolumeInUse {
+			return withRevertSteps(ctx, node, err, volume, to, *ignoreOffline)
+		} else if err != nil {
 			return err
 		}
 		return c.print(done, func(w io.Writer) { printReverted(w, done, to.Snapshot) })
@@ -51,5 +54,8 @@ func printReverted(w io.Writer, r api.Reverted, snapshot string) {
 	}
 	if r.Undo != "" {
 		fmt.Fprintf(w, "To undo the revert:  isergate volume revert %s@%s\nTo free that space:  isergate snapshot delete %[1]s@%[2]s\n", name, r.Undo)
+	}
+	if hosts := namedHosts(r.Volume); hosts != nil {
+		fmt.Fprintf(w, "To use the disk again, run this and then mount it:\n%s", connectCommands(hosts...))
 	}
 }

@@ -26,7 +26,9 @@ func (c *cli) complain(err error) {
 	if e.Code != api.CodeInvalid { // a fault of the configuration may begin with the key cache or cluster
 		e.Text = errtext.Plain(e.Text)
 	}
-	c.report("error", e, prefixed(e.Text))
+	var next stepsError
+	errors.As(err, &next)
+	c.report("error", e, prefixed(e.Text)+next.steps)
 	c.flushOutput()
 }
 

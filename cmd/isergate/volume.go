@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"strconv"
 	"strings"
 	"time"
 
@@ -356,7 +357,13 @@ func (c *cli) volumeResize() *cobra.Command {
 				return err
 			}
 			c.noteRounding(asked, v)
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "Volume %s is now %s.\n", v.Name, size(v.SizeBytes)) })
+			if _, err := strconv.Atoi(text); err == nil && relative && bytes < 1<<20 {
+				c.warn("+%s has no unit, so it means bytes: for gibibytes, use +%[1]sG", text)
+			}
+			return c.print(v, func(w io.Writer) {
+				fmt.Fprintf(w, "Volume %s is now %s.\n", v.Name, size(v.SizeBytes))
+				printResizeSteps(w, v)
+			})
 		}),
 	}
 }

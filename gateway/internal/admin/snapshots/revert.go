@@ -25,6 +25,11 @@ func (a *Service) RevertVolume(ctx context.Context, name string, r api.RevertVol
 	}
 	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) (_ api.Reverted, err error) {
 		checkIdle := func(ctx context.Context) error { return a.checkIdle(ctx, v, r.IgnoreOffline) }
+		if r.Snapshot != "" { // so that nobody takes a disk down for a mistyped name
+			if _, err := v.Snapshot(r.Snapshot); err != nil {
+				return api.Reverted{}, err
+			}
+		}
 		// The revert checks again. This check spares a running host the pause.
 		if err := cmp.Or(rules.Allow(v.Entry(), rules.RevertContent), checkIdle(ctx)); err != nil {
 			return api.Reverted{}, err
@@ -78,8 +83,8 @@ func (a *Service) checkIdle(ctx context.Context, v *volume.Volume, ignoreOffline
 	var unknown error
 	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, own, fleet.Node.Sessions) {
 		for _, s := range x.Value {
-			if slices.ContainsFunc(mappings, func(m catalog.Mapping) bool { return m.Target == s.Target }) {
-				return errInUse(&state, v.Name(), s)
+			if i := slices.IndexFunc(mappings, func(m catalog.Mapping) bool { return m.Target == s.Target }); i >= 0 {
+				return errInUse(&state, v.Name(), mappings[i].LUN, s)
 			}
 		}
 		switch node := cmp.Or(x.Node.Name, x.Node.ID); {
@@ -94,11 +99,16 @@ func (a *Service) checkIdle(ctx context.Context, v *volume.Volume, ignoreOffline
 	return unknown
 }
 
-func errInUse(s *catalog.State, volume string, session api.Session) error {
+func errInUse(s *catalog.State, volume string, lun uint16, session api.Session) error {
 	host, t := rules.ShowHost(s, session.Initiator), s.Target(session.Target)
-	advice := fmt.Sprintf(`log the host out, on Linux with "iscsiadm -m node -T %s --logout"`, t.Name)
-	if len(t.LUNs) > 1 && t.Host != "" {
+	var advice string
+	switch {
+	case t.Host != "":
 		advice = fmt.Sprintf(`run "isergate volume detach %s %s", which leaves the host its other disks`, volume, host)
+	case len(t.LUNs) > 1:
+		advice = fmt.Sprintf(`run "isergate lun unmap %s %d", which leaves the host its other disks`, t.Name, lun)
+	default:
+		advice = fmt.Sprintf(`log the host out, on Linux with "iscsiadm -m node -T %s --logout"`, t.Name)
 	}
 	return rules.Conflict("volume %s is in use by host %s: unmount it there, and %s", volume, host, advice).Because(api.ReasonVolumeInUse)
 }
