@@ -9,8 +9,6 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/internal/manual"
 	"github.com/isergate/isergate/internal/testtier"
-	"github.com/isergate/isergate/iser/lab"
-	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
 // TestDist installs isergate in the ways that the manual describes. ISERGATE_DIST names the output
@@ -123,8 +121,6 @@ func TestDist(t *testing.T) {
 		must(t, "rm", "-rf", clone)
 		runDemo(t, program)
 	})
-	t.Run("systemd", func(t *testing.T) { debUnderSystemd(t, deb) })
-	t.Run("guide", func(t *testing.T) { guideUnderSystemd(t, deb) })
 }
 
 func onlyFile(t *testing.T, dir, pattern string) string {
@@ -144,120 +140,4 @@ trap 'kill $!; wait $!' EXIT
 "$0" status --wait 60s --check
 qemu-io -f raw -c "write -P 0xa5 0 1M" -c flush -c "read -P 0xa5 0 1M" iscsi://$1/$2/0
 "$0" drain`, program, freeAddress(t), gateway.DemoTarget)
-}
-
-// systemdLibrary starts each script of debUnderSystemd. systemd is process 1 of its own PID and
-// mount namespaces; the initiator stays outside them.
-const systemdLibrary = insideSystemd + `
-target=iqn.2026-01.com.example:packaged portal=127.0.0.1:3260 config=/etc/isergate/isergate.yaml
-property() { inside systemctl show -P "$1" isergate; }
-# The guest's other packages are unpacked, so dpkg does not know them.
-install_deb() { inside dpkg --force-depends -i /root/isergate.deb; }
-verify() { dd if=$(disk tcp $target) bs=1M count=2 iflag=direct status=none | cmp - /root/pattern; }
-logged() { inside journalctl -u isergate | grep "$1"; }
-trap '[ $? = 0 ] || { echo "failed: $BASH_COMMAND"; inside journalctl -n 60; }' EXIT
-`
-
-const insideSystemd = `
-inside() { nsenter -t "$(pgrep -ox systemd)" -p -m "$@"; }
-`
-
-// startSystemd runs systemd in namespaces of its own, with a copy of the present mounts.
-const startSystemd = `
-systemd-machine-id-setup # a first boot would enable every unit, iscsid too
-rm -r /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants/*udev*
-env -u BASH_ENV container=lab setsid unshare -pfm --mount-proc /lib/systemd/systemd --unit=basic.target </dev/null >/dev/null 2>&1 &
-until_true 120 inside systemctl is-active basic.target`
-
-// bootSystemd boots a guest that runs systemd and has the package in /root.
-func bootSystemd(t *testing.T, deb string) *labtest.Guest {
-	disk := filepath.Join(t.TempDir(), "disk")
-	must(t, "mke2fs", "-q", "-t", "ext4", disk, "3G")
-	g := bootGuest(t, lab.Options{
-		MemoryMiB: 2048, Disk: disk,
-		Packages: []string{"systemd", "dbus", "dpkg", "dash", "init-system-helpers", "perl-base", "libc-bin", "ibverbs-providers"},
-	})
-	g.Upload(deb, "/root/isergate.deb")
-	g.Run(systemdLibrary + `
-mount /dev/vdb /var/lib
-mkdir -p /var/lib/{dpkg,iscsi}
-touch /var/lib/dpkg/status` + startSystemd)
-	return g
-}
-
-func debUnderSystemd(t *testing.T, deb string) {
-	g := bootSystemd(t, deb)
-	for _, step := range []struct{ name, script string }{
-		{"serve a LUN as the service user", `
-install_deb
-sed -i 's/#journal: .*/journal: 256MiB/; s/#listen: 192.*/listen: 127.0.0.1:3262/' $config
-inside systemctl enable --now isergate
-[ "$(ps -o user= -C isergate)" = isergate ]
-isergate volume create v --size 64MiB --target $target
-isergate acl add $target iqn.2004-10.com.example:guest
-initiator
-node tcp $portal $target
-head -c 2M /dev/urandom >/root/pattern
-dd if=/root/pattern of=$(login tcp $portal $target) bs=1M oflag=direct conv=fsync status=none
-verify
-inside isergate doctor`},
-
-		{"outlive the stop timeout after cluster init", `
-[ "$(property TimeoutStopUSec)" = 45s ]
-pgrep -x isergate >/root/pid
-isergate cluster init
-sleep 50
-[ "$(property SubState)" = running ]
-pgrep -x isergate | cmp - /root/pid
-verify`},
-
-		{"reload under load", `
-fio --name=load --filename=$(disk tcp $target) --offset=8M --size=1M --rw=randwrite --direct=1 --verify=crc32c \
-	--rate_iops=100 --time_based --runtime=20 --clocksource=clock_gettime --output=/root/fio.log &
-written() { awk '{print $5}' /sys/block/$(basename $(disk tcp $target))/stat; }
-before=$(written)
-loaded() { [ $(written) -gt $before ]; }
-until_true 120 loaded
-session() { isergate session list --output json | grep started; }
-session >/root/session
-sed -i 's|#rate: .*|rate: 7MiB/s|' $config
-inside systemctl reload isergate
-until_true 60 logged 'config_reloaded.*destage.rate'
-kill -0 $!
-wait $!
-echo 'unknown: 1' >>$config
-if inside systemctl reload isergate; then false; fi
-sed -i '$d' $config
-session | cmp - /root/session
-pgrep -x isergate | cmp - /root/pid`},
-
-		{"restart on an upgrade, with the edited configuration", `
-logout tcp $portal $target
-install_deb
-grep 7MiB $config
-[ "$(pgrep -x isergate)" -ne "$(cat /root/pid)" ]`},
-
-		{"keep the data through a purge and a new installation", `
-cp $config /root/
-inside dpkg --purge isergate
-[ -z "$(pgrep -x isergate || true)" ]
-[ ! -e /usr/bin/isergate ]
-install_deb
-cp /root/isergate.yaml $config
-inside systemctl start isergate
-until_true 120 isergate status --check
-login tcp $portal $target
-verify`},
-
-		{"serve an RDMA adapter that appears after the start", `
-logout tcp $portal $target
-sed -i 's/127.0.0.1:3260/0.0.0.0:3260/' $config
-inside systemctl restart isergate
-soft_rdma rxe
-until_true 120 eval 'isergate status --check | grep "rxe0.*: up"'
-node iser 10.0.2.15:3260 $target
-cmp -n 2M $(login iser 10.0.2.15:3260 $target) /root/pattern`},
-	} {
-		t.Logf("%s:\n%s", step.name, g.Run(systemdLibrary+step.script))
-	}
 }

@@ -69,6 +69,17 @@ END
 chmod +x /usr/local/bin/isergate
 `
 
+const insideSystemd = `
+inside() { nsenter -t "$(pgrep -ox systemd)" -p -m "$@"; }
+`
+
+// startSystemd runs systemd in namespaces of its own, with a copy of the present mounts.
+const startSystemd = `
+systemd-machine-id-setup # a first boot would enable every unit, iscsid too
+rm -r /usr/lib/systemd/system/sysinit.target.wants /usr/lib/systemd/system/sockets.target.wants/*udev*
+env -u BASH_ENV container=lab setsid unshare -pfm --mount-proc /lib/systemd/systemd --unit=basic.target </dev/null >/dev/null 2>&1 &
+until_true 120 inside systemctl is-active basic.target`
+
 const freezeFunctions = insideSystemd + `
 systemctl() { inside systemctl "$@"; }
 thawed() { for mount; do fsfreeze --freeze $mount; fsfreeze --unfreeze $mount; done; }

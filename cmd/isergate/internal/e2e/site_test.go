@@ -14,8 +14,6 @@ import (
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
-const guidePage = "start/production.md"
-
 // siteTimers make the work of a day or a week happen several times in the run.
 const siteTimers = " --read-cache 128MiB --set gc.grace=1min --set scrub.interval=10min --set scrub.read_period=2h --set scrub.recovery_interval=10min"
 
@@ -63,7 +61,7 @@ func TestReferenceSiteRuns(t *testing.T) {
 	s.during("a node is replaced", []api.ProblemCode{api.ProblemNodeDown, api.ProblemTooFewCopies}, func() {
 		s.kill("gw2")
 		s.awaitProblem(api.ProblemNodeDown)
-		s.runSection(manualSection(t, guidePage, "Replace a dead server"), nil)
+		s.runSection(manualSection(t, guidePage, "Replace a dead server"))
 		s.nodes[1] = s.node("spare")
 	})
 	s.waitUntil(12 * time.Minute)
@@ -108,12 +106,12 @@ func (s *runningSite) portals(machines ...string) (addresses []string) {
 
 // setUpSite follows the guide, and adds the mirror and the other hosts and disks.
 func setUpSite(t *testing.T) *runningSite {
-	s := &runningSite{guideSite: newGuideSite(t, false), siteWatch: newSiteWatch(t), t: t}
-	s.values["WEBHOOK"] = s.webhook
+	watch := newSiteWatch(t)
+	s := &runningSite{guideSite: newGuideSite(t, watch.webhook), siteWatch: watch, t: t}
 	s.nodes = []*gatewayProcess{s.node("gw1"), s.node("gw2"), s.node("gw3")}
-	s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1), nil)
-	s.runSection(manualSection(t, guidePage, "Mount the first disk"), func(string) {})
-	s.runSection(strings.Replace(manualSection(t, guidePage, "Keep history"), "--history 24h --keep-hourly 48 --keep-daily 14", "--history 5min --every 5min --keep 2", 1), nil)
+	s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1))
+	s.runSection(manualSection(t, guidePage, "Mount the first disk"))
+	s.runSection(strings.Replace(manualSection(t, guidePage, "Keep history"), "--history 24h --keep-hourly 48 --keep-daily 14", "--history 5min --every 5min --keep 2", 1))
 
 	offsite := s3test.New(t, s3test.Versitygw)
 	s.must(offsite.CreateBucket(t.Context(), "offsite"))
@@ -172,7 +170,7 @@ func (s *runningSite) checkData(backedUp *siteHost) {
 	}
 	s.verifyDisks(s.portals("gw1", "gw2", "gw3"))
 	s.run("gw1", "isergate mirror wait offsite --verify\nisergate recovery check\nisergate status --check")
-	mentions(s.t, s.runSection(manualSection(s.t, guidePage, "Run a recovery drill"), nil), "The drill has passed")
+	mentions(s.t, s.runSection(manualSection(s.t, guidePage, "Run a recovery drill")), "The drill has passed")
 	s.rebuild()
 	s.verifyDisks(s.portals("dr"))
 }

@@ -2,11 +2,11 @@
 root=$PWD
 export ISERGATE_API=unix:$root/data/api.sock AWS_SHARED_CREDENTIALS_FILE=$root/etc/isergate/credentials
 
-apt() { :; } # TestDist installs the package
+apt() { :; } # the site lab installs the package
 
 ssh() (
 	cd "$site/$1"
-	[ "$2" != sh ] || exec cat >piped # for the test to run on the host
+	[ "$2" != sh ] || exec cat >/dev/null # the test is the host
 	ISERGATE_API=unix:$PWD/data/api.sock "${@:2}"
 )
 
@@ -18,18 +18,12 @@ scp() {
 # The gateway holds the lock for as long as it runs.
 systemctl() {
 	case $* in
-	"enable --now isergate" | "start isergate")
+	"enable --now isergate")
 		flock --no-fork lock isergate serve --config "$root/etc/isergate/isergate.yaml" >>gateway.log 2>&1 &
 		echo $! >pid
 		disown
 		isergate status --wait 1min >/dev/null 2>&1 || [ -S data/api.sock ] # systemd waits until the node listens
 		;;
-	"stop isergate")
-		kill "$(<pid)"
-		rm pid
-		flock lock true
-		;;
-	"reload prometheus") ;; # TestPrometheusScrapesCluster runs one
 	*) return 1 ;;
 	esac
 }

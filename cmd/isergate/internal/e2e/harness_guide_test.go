@@ -1,0 +1,52 @@
+package e2e
+
+import (
+	"fmt"
+	"iter"
+	"maps"
+	"regexp"
+	"strings"
+)
+
+const guidePage = "start/production.md"
+
+var assignment = regexp.MustCompile(`(?m)^([A-Z0-9_]+)=\S+$`)
+
+// guideBlocks yields the commands of a section of the manual, once for each machine that their first line names.
+func guideBlocks(section string) iter.Seq2[string, string] {
+	return func(yield func(machine, block string) bool) {
+		for _, block := range fenced(section, "sh") {
+			where, _, _ := strings.Cut(strings.TrimPrefix(block, "# On "), "\n")
+			for machine := range strings.SplitSeq(where, " and ") {
+				if !yield(machine, block) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// fillGuide gives a block's variables the values of the site and the machine, as its reader would.
+func fillGuide(machine, block string, site map[string]string) string {
+	values := map[string]string{"NODE": machine, "ZONE": "zone-" + machine}
+	maps.Copy(values, site)
+	return assignment.ReplaceAllStringFunc(block, func(line string) string {
+		name, _, _ := strings.Cut(line, "=")
+		if value, set := values[name]; set {
+			return fmt.Sprintf("%s='%s'", name, value)
+		}
+		return line
+	})
+}
+
+// countCommands counts a pipeline as one command, and an assignment as none.
+func countCommands(section string) (n int) {
+	for _, block := range guideBlocks(section) {
+		for line := range strings.Lines(strings.ReplaceAll(block, "\\\n", "")) {
+			if line = strings.TrimSpace(line); line != "" && line[0] != '#' && !assignment.MatchString(line) {
+				n++
+			}
+		}
+	}
+	return n
+}

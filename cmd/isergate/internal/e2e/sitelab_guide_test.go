@@ -1,0 +1,94 @@
+package e2e
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestProductionGuideIsShort(t *testing.T) {
+	for heading, most := range map[string]int{
+		"Install the nodes": 11, "Mount the first disk": 7, "Replace a dead server": 4, "Rebuild a lost site": 3,
+		"Run a recovery drill": 2 + 1, // and the installation
+	} {
+		if n := countCommands(manualSection(t, guidePage, heading)); n == 0 || n > most {
+			t.Errorf("%q takes %d commands", heading, n)
+		}
+	}
+}
+
+// Every command of the guide runs on its machine. The third node is a witness here, and a server in the other tests.
+func TestSiteLabProductionGuide(t *testing.T) {
+	l := newSiteLab(t, "gw1", "gw2", "gw3", "mon", "dr", "db1")
+	l.witness = "gw3"
+	page := fileText(t, repoRoot+"/docs/"+guidePage)
+	l.run("mon", "apt install prometheus")
+	l.write("mon", "/etc/prometheus/prometheus.yml", fenced(page, "yaml")[0])
+	var out string
+	for _, section := range strings.Split(page, "\n## ")[1:] {
+		heading, _, _ := strings.Cut(section, "\n")
+		switch heading {
+		case "Replace a dead server":
+			l.control("cut", "gw2")
+			l.add("spare")
+		case "Rebuild a lost site":
+			l.checkReplacement()
+			l.run("gw1", "scp /etc/isergate/{ca.pem,api.token} mon:; isergate volume wait db --level object")
+			l.checkGuideSite("spare")
+			l.control("cut", "gw1", "spare", "gw3")
+		}
+		out += l.follow(guidePage, heading)
+	}
+	mentions(t, out, "Online, ", "rules found", "The drill has passed", "https://10.0.0.1:8444")
+	if l.posts.Load() == 0 {
+		t.Error("the webhook received nothing")
+	}
+	l.checkGuideSite("dr")
+
+	// The host has survived with its disk mounted. Its cache must not reach the rebuilt volume.
+	l.until("db1", "! grep -q LOGGED_IN /sys/class/iscsi_session/*/state")
+	const connect = "isergate host connect db1 | ssh root@db1 sh"
+	if out, err := l.try("dr", connect); err == nil || !strings.Contains(out, "is still in use") {
+		t.Errorf("with the old mount: %v\n%s", err, out)
+	}
+	l.control("cut", "db1")
+	l.boot("db1")
+	l.run("dr", connect)
+	l.until("db1", "grep 'written without gw1' /srv/db/proof")
+	l.awaitPaths("dr", 1)
+	l.run("db1", "[ $(iscsiadm -m node | wc -l) = 1 ]; [ $(ls /etc/systemd/system/*.wants/isergate-login@* | wc -l) = 1 ]")
+}
+
+// checkReplacement expects the new server in the old one's place, also on the host, which got no command.
+func (l *siteLab) checkReplacement() {
+	var cluster api.Cluster
+	l.ask("spare", &cluster, "cluster", "list")
+	for _, n := range cluster.Nodes {
+		if len(cluster.Nodes) != 3 || n.Copies != 1 || n.Witness != (n.Name == l.witness) || n.Self && (n.Name != "gw2" || n.Zone != "zone-gw2") {
+			l.t.Errorf("after the replacement the cluster is %+v", cluster)
+		}
+	}
+	l.awaitPaths("spare", 2)
+	l.run("gw1", "isergate volume move db gw2\nsystemctl stop isergate")
+	l.run("db1", `
+[ "$(sort -u /sys/class/scsi_disk/*/max_retries)" = -1 ]
+umount /srv/db
+mount /srv/db
+grep 'written without gw1' /srv/db/proof`)
+	l.run("gw1", "systemctl start isergate\nisergate status --wait 5min --check")
+}
+
+// checkGuideSite checks a later node with the files that a client has got from the first.
+func (l *siteLab) checkGuideSite(machine string) {
+	mentions(l.t, l.run("mon", "address="+labMachines[machine]+`
+[ -e isergate ] || dpkg-deb --fsys-tarfile isergate_*.deb | tar -x --strip-components=3 ./usr/bin/isergate
+./isergate --api https://$address:8443 --api-ca ca.pem --token-file api.token snapshot schedule list
+curl -fsS -o /dev/null --cacert ca.pem https://$address:8444
+curl -fsS -o /dev/null http://$address:8444`), "auto")
+	var v api.Volume
+	if l.ask(machine, &v, "volume", "show", "db"); !v.Protected || !v.Encoding.Encrypted || v.Policy.Ack != "quorum" || v.State != "available" {
+		l.t.Errorf("at %s the volume is %+v", machine, v)
+	}
+	mentions(l.t, l.run(machine, "cat /etc/isergate/isergate.yaml"), l.values["WEBHOOK"])
+}
