@@ -29,7 +29,7 @@ func init() {
 			name: "pace: the leader ignores its promise",
 			file: "cluster/steward.go",
 			from: "promised(node), ",
-			to:   "",
+			to:   "promised(node).Add(-time.Hour), ",
 			test: cluster("TestExtension"),
 		},
 		{
