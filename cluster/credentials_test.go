@@ -103,3 +103,30 @@ func TestUnreachablePeersAreNamed(t *testing.T) {
 		f.until("a clean status", func() bool { return f.nodes[0].member.Status().Unreachable == "" })
 	})
 }
+
+func TestTokensAndMaintenanceEndByTheGivenDate(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f, date := newFarm(t), func() time.Time { return time.Now().Add(-year) } // the local clock is ahead
+		for range 3 {
+			f.add().opt.Date = date
+		}
+		first := f.nodes[0]
+		first.opt.Level = meta.LevelFormat5
+		f.must(Init(first.opt, [16]byte{}))
+		first.start()
+		f.nodes[1].join(first)
+		f.nodes[2].join(first)
+		f.settled(f.nodes...)
+		id := f.nodes[2].member.identity().Node
+		f.must(first.member.Maintain(f.ctx, id, date().Add(20*heartbeat)))
+		_, err := first.member.NewToken(f.ctx, 20*heartbeat, false)
+		f.must(err)
+		tokens := len(first.member.State().Tokens)
+		for _, lasts := range []bool{true, false} {
+			time.Sleep(15 * heartbeat)
+			if s := first.member.State(); s.Node(id).InMaintenance() != lasts || (len(s.Tokens) == tokens) != lasts {
+				t.Fatalf("want them to last: %t; maintenance until %v, %d of %d tokens", lasts, s.Node(id).MaintenanceUntil, len(s.Tokens), tokens)
+			}
+		}
+	})
+}

@@ -51,7 +51,7 @@ func (m *Member) NewSetupToken(ctx context.Context, validity time.Duration, setu
 		return "", err
 	}
 	m.setups.Range(func(id, _ any) bool {
-		if old := m.State().Token(id.(uuid.UUID)); old == nil || time.Now().After(old.Expires) {
+		if old := m.State().Token(id.(uuid.UUID)); old == nil || m.opt.Date().After(old.Expires) {
 			m.setups.Delete(id)
 		}
 		return true
@@ -90,7 +90,7 @@ func (m *Member) handOut(w http.ResponseWriter, r *http.Request) {
 func (m *Member) exchange(ctx context.Context, q handoutRequest) (h Handout, _ error) {
 	s, err := m.Current(ctx)
 	if err == nil {
-		_, err = validToken(s, q.Token, q.Secret, uuid.Nil)
+		_, err = m.validToken(s, q.Token, q.Secret, uuid.Nil)
 	}
 	if err != nil {
 		return h, err
@@ -111,7 +111,7 @@ func (m *Member) exchange(ctx context.Context, q handoutRequest) (h Handout, _ e
 		return h, err
 	}
 	if err := m.Update(ctx, func(s *meta.State) error {
-		_, err := validToken(s, q.Token, q.Secret, uuid.Nil)
+		_, err := m.validToken(s, q.Token, q.Secret, uuid.Nil)
 		meta.Delete(&s.Tokens, q.Token)
 		meta.Put(&s.Tokens, new(*record))
 		return err

@@ -84,12 +84,12 @@ func (m *Member) newToken(validity time.Duration) (*identity.Token, *meta.Token,
 	}
 	chain := c.Certificate.Certificate
 	t := identity.NewToken(identity.Fingerprint(chain[len(chain)-1]), addresses)
-	return t, &meta.Token{ID: t.ID, Hash: t.Hash(), Expires: time.Now().Add(validity).UTC()}, nil
+	return t, &meta.Token{ID: t.ID, Hash: t.Hash(), Expires: m.opt.Date().Add(validity).UTC()}, nil
 }
 
 // validToken returns the record of a token that a node may use now. The node that has used it may repeat that.
-func validToken(s *meta.State, id uuid.UUID, secret identity.Secret, node uuid.UUID) (*meta.Token, error) {
-	if t := s.Token(id); t != nil && (&identity.Token{Secret: secret}).Matches(t.Hash) && !time.Now().After(t.Expires) {
+func (m *Member) validToken(s *meta.State, id uuid.UUID, secret identity.Secret, node uuid.UUID) (*meta.Token, error) {
+	if t := s.Token(id); t != nil && (&identity.Token{Secret: secret}).Matches(t.Hash) && !m.opt.Date().After(t.Expires) {
 		if t.UsedBy == uuid.Nil || t.UsedBy == node || t.Reusable {
 			return t, nil
 		}
@@ -257,7 +257,7 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 	if a.Replace != "" {
 		s, err := m.Current(ctx)
 		if err == nil {
-			_, err = validToken(s, a.Token, a.Secret, a.Node) // a stranger learns no names
+			_, err = m.validToken(s, a.Token, a.Secret, a.Node) // a stranger learns no names
 		}
 		if err == nil {
 			replaced, err = m.findReplaced(ctx, a.Replace, a.Node)
@@ -273,7 +273,7 @@ func (m *Member) let(ctx context.Context, a *application, shown []*x509.Certific
 	var n meta.Node
 	var public any
 	enter := func(s *meta.State) error {
-		known, err := validToken(s, a.Token, a.Secret, a.Node)
+		known, err := m.validToken(s, a.Token, a.Secret, a.Node)
 		if err != nil {
 			return err
 		}

@@ -34,6 +34,8 @@ type Options struct {
 	Moves      int           // volumes that get new replicas at a time. 4
 
 	Logger *slog.Logger // nil: slog.Default
+	// Date returns the date by which join tokens and maintenance end. nil: time.Now.
+	Date func() time.Time
 
 	// For tests.
 	dial          func(ctx context.Context, network, address string) (net.Conn, error)
@@ -86,6 +88,9 @@ func (o *Options) ensureDefaults() {
 	}
 	if o.Stalled == nil {
 		o.Stalled = func() time.Duration { return 0 }
+	}
+	if o.Date == nil {
+		o.Date = time.Now
 	}
 	if o.Logger == nil {
 		o.Logger = slog.Default()

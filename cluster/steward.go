@@ -274,7 +274,7 @@ func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server,
 				n.State = meta.Up
 			case n.State == meta.Gone && n.Server != uuid.Nil && !slices.ContainsFunc(servers, func(x raft.Server) bool { return string(x.ID) == n.Server.String() }):
 				n.Server = uuid.Nil
-			case n.InMaintenance() && now.After(n.MaintenanceUntil):
+			case n.InMaintenance() && m.opt.Date().After(n.MaintenanceUntil):
 				n.MaintenanceUntil = time.Time{}
 			default:
 				continue
@@ -283,7 +283,7 @@ func (m *Member) tidy(ctx context.Context, now time.Time, servers []raft.Server,
 			todo = nil
 		}
 		for _, t := range slices.Clone(s.Tokens) {
-			if now.After(t.Expires) {
+			if m.opt.Date().After(t.Expires) {
 				meta.Delete(&s.Tokens, t.ID)
 				todo = nil
 			}
