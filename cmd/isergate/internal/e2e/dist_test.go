@@ -28,7 +28,7 @@ func TestDist(t *testing.T) {
 	t.Run("lintian", func(t *testing.T) { t.Log(must(t, "lintian", "--fail-on", "error", deb)) })
 	t.Run("contents", func(t *testing.T) {
 		for _, files := range []string{must(t, "dpkg-deb", "-c", deb), must(t, "rpm", "-qlp", rpm)} {
-			mentions(t, files, "/usr/bin/isergate\n", "/etc/isergate/isergate.yaml", "/system/isergate.service", "/sysusers.d/isergate.conf",
+			mentions(t, files, "/usr/bin/isergate\n", "/usr/share/isergate/isergate.yaml", "/system/isergate.service", "/sysusers.d/isergate.conf",
 				"/man1/isergate-volume-create.1.gz", "/completions/isergate", "/_isergate", "/isergate.fish", "/udev/99-isergate.rules")
 			if strings.Contains(files, "/var/lib") {
 				t.Error("the package owns the data directory")

@@ -55,11 +55,14 @@ func TestSiteLabPackage(t *testing.T) {
 target=iqn.2026-01.com.example:packaged config=/etc/isergate/isergate.yaml
 pid() { systemctl show -P MainPID isergate; }
 verify() { isergate status --wait 5min --check >/dev/null; isergate volume export v - 2>/dev/null | cmp - pattern; }
+says() { { "${@:2}" 2>&1 || true; } | grep -F -- "$1"; }
 await() { for _ in {1..600}; do if eval "$1" >/dev/null; then return; fi; sleep 0.5; done; false; }
 `
 	for _, step := range []struct{ name, script string }{
 		{"serve without init", `
 apt install ./isergate_*_amd64.deb
+[ -z "$(dpkg-query -Wf '${Conffiles}' isergate)" ]
+says '"isergate init"' isergate status
 systemctl start isergate
 [ $(ps -o user= $(pid)) = isergate ]
 isergate status --wait 5min
@@ -68,14 +71,20 @@ rm -rf /var/lib/isergate /etc/isergate`},
 
 		{"serve from another disk", fillGuide("gw1", "BUCKET=-\nS3_KEY=-\nS3_SECRET=-\n", l.values) + `
 apt install ./isergate_*_amd64.deb
-AWS_ACCESS_KEY_ID=$S3_KEY AWS_SECRET_ACCESS_KEY=$S3_SECRET isergate init --address 10.0.0.1 --bucket "$BUCKET" --data-dir /mnt/ssd/isergate
+AWS_ACCESS_KEY_ID=$S3_KEY AWS_SECRET_ACCESS_KEY=$S3_SECRET isergate init --address 10.0.0.1 --bucket "$BUCKET" --data-dir /mnt/ssd/isergate \
+	--read-cache-dir '/home/read cache'
+systemctl show -P RequiresMountsFor isergate | grep /mnt/ssd/isergate
 systemctl enable --now isergate
 head -c 4M /dev/urandom >pattern
 isergate volume import pattern v
 isergate volume create load --size 16MiB --target $target
 isergate acl add $target iqn.2026-01.com.example:load
 verify
-isergate doctor`},
+isergate doctor
+mv /etc/systemd/system/isergate.service.d/10-init.conf .
+says 'does not let the service write' isergate doctor
+mv 10-init.conf /etc/systemd/system/isergate.service.d/
+systemctl daemon-reload`},
 
 		{"name the user behind sudo", `
 (echo 4321 >/proc/self/loginuid && exec isergate snapshot create v s)
@@ -115,9 +124,12 @@ for signal in ABRT KILL; do
 done`},
 
 		{"advise systemctl while stopped, and survive a run as root", `
+says 'with sudo' runuser -u nobody isergate status
 systemctl stop isergate
-(isergate status 2>&1 || true) | grep 'systemctl start isergate'
-timeout 10 isergate serve --config $config || true
+says 'systemctl start isergate' isergate status
+says 'has an installed service' timeout 10 isergate serve --portal 127.0.0.1:0
+timeout -s KILL 15 isergate serve --config $config || true
+[ -z "$(find /mnt/ssd/isergate '/home/read cache' -user root)" ]
 systemctl start isergate
 verify`},
 
