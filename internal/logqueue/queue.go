@@ -36,6 +36,7 @@ type Queue struct {
 	bytes      int
 	idle       chan struct{} // closed when lines has been written; nil while nothing is being written
 	writeBegan time.Time     // of the write in flight
+	flushed    bool          // Flush has waited for that write
 	failure    error         // of the last write
 	torn       bool          // the destination ends within a line
 	dropped    uint64
@@ -123,20 +124,22 @@ func (q *Queue) writeLocked(line []byte) bool {
 	q.mu.Unlock()
 	n, err := q.out.Write(line)
 	q.mu.Lock()
+	q.flushed = false
 	if q.failure = err; n > 0 {
 		q.torn = err != nil && line[n-1] != '\n'
 	}
 	return err == nil
 }
 
-// Flush waits for the queued lines. It gives up after two seconds, which include the time for which
-// the destination has already been blocked. Call it before the process exits.
+// Flush waits for the queued lines, for at most two seconds. It does not wait twice for one blocked
+// write. Call it before the process exits.
 func (q *Queue) Flush() {
 	q.mu.Lock()
-	idle, blocked := q.idle, time.Since(q.writeBegan)
+	idle, repeated := q.idle, q.flushed
+	q.flushed = idle != nil
 	q.mu.Unlock()
-	if idle != nil {
-		wait(idle, flushLimit-blocked)
+	if idle != nil && !repeated {
+		wait(idle, flushLimit)
 	}
 }
 

@@ -65,6 +65,7 @@ func TestStalledDestination(t *testing.T) {
 		if took := time.Since(began); took > maxWait || q.Dropped() != excess {
 			t.Errorf("the writes took %v, and %d were dropped", took, q.Dropped())
 		}
+		q.Flush()
 		if q.Flush(); time.Since(began) > maxWait+flushLimit {
 			t.Errorf("Flush returned after %v", time.Since(began))
 		}
@@ -73,7 +74,7 @@ func TestStalledDestination(t *testing.T) {
 		}
 
 		close(resume)
-		q.Flush()
+		synctest.Wait()
 		var want strings.Builder
 		want.WriteString(kilobyte(0) + "dropped 100\n")
 		for i := range fit {
@@ -85,6 +86,18 @@ func TestStalledDestination(t *testing.T) {
 		if time.Sleep(reportEvery); q.Fault() != nil {
 			t.Errorf("the fault remains: %v", q.Fault())
 		}
+	})
+}
+
+func TestFlushWaitsForAReaderThatResumesLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q, d := newQueue(func() (int, error) { time.Sleep(time.Minute); return 0, nil })
+		fmt.Fprintln(q, "last")
+		time.Sleep(time.Minute - time.Second)
+		if q.Flush(); d.String() != "last\n" {
+			t.Errorf("%q", d)
+		}
+		time.Sleep(time.Minute)
 	})
 }
 
