@@ -79,7 +79,7 @@ type Engine struct {
 	closed    bool
 	draining  bool
 
-	reclaiming sync.Mutex // one reclaim at a time
+	reclaiming fair.Mutex // one reclaim at a time
 
 	clean bool // the journal ends with a clean shutdown
 }

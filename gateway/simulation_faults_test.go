@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// firstSlowSeed keeps slow disks, which make a seed long, out of the seeds that every run takes.
+const firstSlowSeed = 100
+
 func faultActions() []simAction {
 	inUse := func(t simTurn) bool { return t.hasVolumes() || t.follows() }
 	hasStandby := func(t simTurn) bool { return t.publishes() && t.othersAre(simTurn.follows) }
@@ -57,6 +60,13 @@ func faultActions() []simAction {
 			t.did(nil, t.site.faulty.name)
 			t.site.faulty.net.Silence()
 			t.endure("silent connections")
+		}},
+		{"slow every disk", themeCluster, when(func(t simTurn) bool { return whole(t) && t.seed >= firstSlowSeed }, 0.4, 0), func(t simTurn) {
+			t.site.faulty = t.node(t.site) // mending it ends the fault on all nodes
+			delay := oneOf(t.simulation, 250*time.Millisecond, time.Second)
+			t.did(nil, delay.String())
+			t.site.slowDown(delay)
+			t.endure("sites with slow disks")
 		}},
 		{"outage", themeOutages, when(inUse, 0.5, 0), simTurn.beginOutage},
 		{"end the faults", themeData, when(func(t simTurn) bool { return t.site.impaired() }, 4, 0), func(t simTurn) {
@@ -151,6 +161,9 @@ func (site *modelSite) endOutages() {
 	}
 	if site.faulty != nil {
 		site.faulty.mend()
+		for _, n := range site.nodes {
+			n.everySyncDelay.Store(0)
+		}
 	}
 	site.outages, site.faulty = nil, nil
 }
