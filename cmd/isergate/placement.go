@@ -101,12 +101,17 @@ func (h ignoredHosts) pending(n api.ClusterNode) string {
 	return ""
 }
 
+// pathsTimeout bounds one request for the paths, which asks every node.
+const pathsTimeout = 10 * time.Second
+
 // awaitOtherPaths precedes a maintenance, so that a refusal changes nothing. It leaves other errors,
 // such as an unknown node or a lost quorum, to the request that follows.
 func (c *cli) awaitOtherPaths(ctx context.Context, node *api.Client, name string, ignored ignoredHosts) error {
 	var last api.ClusterNode
 	text, _ := c.poll(ctx, "cluster maintain", func() (string, error) {
-		s, err := node.Cluster(ctx)
+		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), pathsTimeout) // a short wait still gets one answer
+		defer cancel()
+		s, err := node.Cluster(asking)
 		if at := nodeIndex(s, name); err == nil && s.Error == "" && at >= 0 {
 			last = s.Nodes[at]
 		}
@@ -115,11 +120,11 @@ func (c *cli) awaitOtherPaths(ctx context.Context, node *api.Client, name string
 	if text == "" {
 		return nil
 	}
-	state := "The maintenance has not begun."
+	state := "the maintenance has not begun"
 	if last.MaintenanceUntil != nil {
-		state = fmt.Sprintf(`The earlier maintenance continues until "isergate cluster resume %s".`, name)
+		state = fmt.Sprintf(`it stays in maintenance until "isergate cluster resume %s"`, name)
 	}
-	return api.Errorf(api.CodeTimeout, "do not stop node %s: %s\n%s See \"isergate host list\"; %s.\nTo accept the outage of a host, add --ignore-host HOST.",
+	return api.Errorf(api.CodeTimeout, "do not stop node %s: %s; %s; %s; to accept the outage, add --ignore-host HOST",
 		name, ignored.pending(last), state, connectAdvice)
 }
 

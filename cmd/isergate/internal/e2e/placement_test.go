@@ -26,7 +26,10 @@ func TestMaintenanceWithAWitness(t *testing.T) {
 	if len(host) != 1 {
 		t.Fatalf("the node would cut off %q, want one host", host)
 	}
-	first.fails(exitFailed, "cut off host "+host[0], "cluster", "maintain", s.Node, "--wait", "3s", "--ignore-host", "other")
+	refusal := first.try("cluster", "maintain", s.Node, "--wait", "1s", "--ignore-host", "other")
+	if refusal.code != exitFailed || !strings.Contains(refusal.stderr, "cut off host "+host[0]+"; the maintenance has not begun") {
+		t.Errorf("%+v", refusal)
+	}
 	if out := first.run("cluster", "list"); strings.Contains(out, "maintenance") {
 		t.Errorf("a refusal has begun the maintenance:\n%s", out)
 	}
