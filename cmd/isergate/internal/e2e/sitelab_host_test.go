@@ -25,6 +25,7 @@ func TestSiteLabHostKeepsItsDisks(t *testing.T) {
 		{"everything loses power, and the host starts first", (*siteLab).powerCut},
 		{"only the site loses power, and the bucket returns last", (*siteLab).sitePowerCut},
 		{"a disk grows and is reverted beside the database", (*siteLab).growAndRevert},
+		{"the host logs in where its volume is not served", (*siteLab).loginWithoutOwner},
 		{"the script repairs a host", (*siteLab).repairHost},
 	} {
 		ok := t.Run(c.name, func(t *testing.T) {
@@ -133,7 +134,8 @@ func (l *siteLab) powerCut() {
 	<-nodesStart
 	l.run("db1", "if mountpoint /srv/db || pgrep postgres; then false; fi; [ ! -e /run/nologin ]")
 
-	l.control("on", "gw1")
+	l.boot("gw1")
+	l.until("gw1", "systemctl is-system-running") // a node without quorum does not hold up its server's boot
 	l.control("on", "gw2")
 	l.until("gw1", "isergate volume show db | grep '^State  *Online'")
 	serving := time.Now()
@@ -183,13 +185,28 @@ func (l *siteLab) growAndRevert() {
 		// An operator forgets to unmount. The writes in the host's cache must not reach the reverted disk.
 		undo := regexp.MustCompile(`before-revert-\S+`).FindString(l.run("gw1", "isergate snapshot list files"))
 		steps = l.refused("gw1", "isergate volume revert files@"+undo)
-		l.run("gw1", "isergate volume detach files db1")
 		l.run("db1", "echo cached >/srv/files/state")
-		l.run("gw1", "isergate volume revert files@"+undo+"; isergate volume attach files db1")
+		l.run("gw1", "isergate volume detach files db1; isergate volume revert files@"+undo+"; isergate volume attach files db1")
 		mentions(l.t, l.refused("gw1", "isergate host connect db1 | ssh root@db1 sh"), "is still in use")
 		l.run("db1", "umount /srv/files")
 		l.followPrinted("gw1", steps[strings.Index(steps, "  isergate host connect"):])
 		l.run("db1", "grep late /srv/files/state; umount /srv/files; e2fsck -fn $(findmnt --fstab -no SOURCE /srv/files)")
+	})
+}
+
+// Linux gives up on a disk's size after some minutes. That happens while a slow site still takes volumes over.
+// Here a node cannot reach the owner, while both keep their leases through the leader.
+func (l *siteLab) loginWithoutOwner() {
+	followers := strings.Fields(l.run("gw1", "isergate cluster list | awk '/ voter / { print $1 }'"))
+	owner, node := followers[0], followers[1]
+	l.undisturbed(func() {
+		l.run(node, "isergate volume move db "+owner+"; isergate volume release db; ip route add blackhole "+labMachines[owner])
+		l.run("db1", "portal="+labMachines[node]+`
+iscsiadm -m node -p $portal --logout
+systemctl restart $(cd /etc/systemd/system/multi-user.target.wants; echo isergate-login@*-$portal:*)`)
+		l.until("db1", "dmesg | grep ' 0 512-byte logical blocks'")
+		l.run(node, "ip route delete blackhole "+labMachines[owner])
+		l.until("db1", "if grep -x 0 /sys/block/sd*/size; then false; fi")
 	})
 }
 
