@@ -32,6 +32,7 @@ if grep -E '^Cap(Eff|Prm|Amb):.*[1-9a-f]' /proc/$pid/status; then false; fi
 cd /sys/fs/cgroup/isergate.service
 grep -x 1000 cpu.weight
 grep -x 'default 1000' io.weight
+grep -x 2147483648 memory.low
 grep -x 0 memory.swap.max`))
 
 	// The unit lets the gateway use an RDMA adapter that appears after its start.
@@ -68,6 +69,25 @@ systemctl start isergate
 isergate status --wait 5min
 apt purge isergate
 rm -rf /var/lib/isergate /etc/isergate`},
+
+		{"do not wait for a network mount, and restart until it is there", `
+apt install ./isergate_*_amd64.deb
+mkdir -p /srv/export /mnt/remote
+echo '/srv/export /mnt/remote none bind,_netdev' >>/etc/fstab
+systemctl daemon-reload
+systemctl start /mnt/remote
+isergate init --address 10.0.0.1 --bucket file:///mnt/remote/bucket
+if systemctl show -P RequiresMountsFor isergate | grep /mnt/remote; then false; fi
+umount /mnt/remote
+if systemctl start isergate; then false; fi
+mount /mnt/remote
+await 'systemctl is-active isergate'
+isergate volume create v --size 1MiB --ack object
+[ -n "$(ls /srv/export/bucket)" ]
+printf '[Unit]\nRequiresMountsFor=/mnt/remote\n' >/etc/systemd/system/isergate.service.d/override.conf
+says 'ordering cycle' isergate doctor
+apt purge isergate
+rm -rf /var/lib/isergate /etc/isergate /etc/systemd/system/isergate.service.d`},
 
 		{"serve from another disk", fillGuide("gw1", "BUCKET=-\nS3_KEY=-\nS3_SECRET=-\n", l.values) + `
 apt install ./isergate_*_amd64.deb
@@ -149,6 +169,7 @@ cp -aT saved /etc/isergate
 systemctl start isergate
 verify`},
 	} {
-		t.Logf("%s:\n%s", step.name, l.run("gw1", library+step.script))
+		t.Log(step.name)
+		l.run("gw1", library+step.script)
 	}
 }

@@ -78,8 +78,20 @@ func (u Unit) Check(c *config.Config, running bool) (found []doctor.Finding) {
 	for _, dir := range dirs {
 		if !u.writes(dir) {
 			unit, service := u.grant(dir)
-			fail("the unit does not let the service write to "+dir,
-				fmt.Sprintf(`run "systemctl edit isergate", and add %s under [Unit] and %s under [Service]`, strings.Join(unit, " and "), strings.Join(service, " and ")))
+			add := strings.Join(service, " and ") + " under [Service]"
+			if unit != nil {
+				add = strings.Join(unit, " and ") + " under [Unit] and " + add
+			}
+			fail("the unit does not let the service write to "+dir, `run "systemctl edit isergate", and add `+add)
+		}
+	}
+	for _, path := range u["RequiresMountsFor"] {
+		if followsInitiator(path) {
+			found = append(found, doctor.Finding{
+				Check: "service", Result: doctor.Warning,
+				Detail: "the unit waits for the network mount of " + path + ": with open-iscsi that is an ordering cycle, and the boot may skip the service",
+				Remedy: `remove it from RequiresMountsFor with "systemctl edit isergate"; the service is restarted until the mount is there`,
+			})
 		}
 	}
 	for _, file := range keyFiles(c) {

@@ -30,7 +30,9 @@ func unitWord(path string) string {
 func (u Unit) grant(dirs ...string) (unit, service []string) {
 	for _, dir := range dirs {
 		for _, path := range slices.Compact([]string{dir, resolve(dir)}) {
-			unit = append(unit, "RequiresMountsFor="+unitWord(path))
+			if !followsInitiator(path) { // otherwise the gateway fails until the mount is there, and is restarted
+				unit = append(unit, "RequiresMountsFor="+unitWord(path))
+			}
 			if !u.hides(path) {
 				continue
 			}
