@@ -17,7 +17,7 @@ func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
 	ended := make(map[uint16]bool)
 	for backoff.Sleep(ctx, sessionPoll) == nil {
 		stalled, expelled := m.opt.Engine.JournalStalled(), m.Expelled()
-		why := "the journal device is unresponsive"
+		why := "the journal device is unresponsive or full"
 		switch {
 		case expelled:
 			why = "this node is no longer a cluster member"
