@@ -16,7 +16,7 @@ import (
 // stubs record their arguments. Node records do not exist, and the command $broken fails.
 const stubs = `
 for p in multipath udevadm sleep sync findmnt; do eval "$p() { echo $p \"\$*\" >>calls; [ \"$p \${1-}\" != \"\$broken\" ]; }"; done
-seq() { echo 1 15; }
+seq() { echo 1; }
 iscsiadm() { printf '%s\n' "$*" >>calls; case "$*" in *3260) return 21;; esac; }
 multipathd() { echo multipathd "$*" >>calls; case "$*" in show*) cat "multipathd/$2";; esac; }
 `
