@@ -260,8 +260,7 @@ func (l *siteLab) follow(page, heading string) (out string) {
 // followPrinted runs the indented commands of an output: on db1 after a line that says so, and otherwise on the node.
 func (l *siteLab) followPrinted(node, output string) {
 	l.t.Helper()
-	var machine, script string
-	steps := 0
+	machine, script, steps := node, "", 0
 	for line := range strings.Lines(output + "\n") {
 		if command, indented := strings.CutPrefix(line, "  "); indented {
 			script += command

@@ -58,6 +58,11 @@ func TestSiteLabProductionGuide(t *testing.T) {
 	l.until("db1", "grep 'written without gw1' /srv/db/proof")
 	l.awaitPaths("dr", 1)
 	l.run("db1", "[ $(iscsiadm -m node | wc -l) = 1 ]; [ $(ls /etc/systemd/system/*.wants/isergate-login@* | wc -l) = 1 ]")
+
+	l.run("db1", "umount /srv/db")
+	l.values["TARGET"] = strings.Fields(l.run("db1", "iscsiadm -m node"))[1]
+	l.run("db1", fillGuide("db1", sectionBlocks(t, "hosts/attaching.md", "Disconnect a host")[0], l.values)+`
+if multipath -ll | grep . || iscsiadm -m node || iscsiadm -m session || ls /etc/systemd/system/*.wants/isergate-login@*; then false; fi`)
 }
 
 // checkReplacement expects the new server in the old one's place, also on the host, which got no command.

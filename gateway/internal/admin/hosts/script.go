@@ -66,7 +66,7 @@ func loginsOf(s *catalog.State, initiator string) (logins []connect.Login, _ err
 		logins = append(logins, login)
 	}
 	if logins == nil {
-		return nil, rules.Conflict(`no volume is attached to host %s: run "isergate volume attach VOLUME %[1]s" first`, name)
+		return nil, rules.Conflict(`no volume is attached to host %s: run "isergate volume attach VOLUME %[1]s" first, or see "Disconnect a host" in the manual`, name)
 	}
 	return logins, nil
 }
