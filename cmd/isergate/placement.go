@@ -120,6 +120,11 @@ func (c *cli) awaitOtherPaths(ctx context.Context, node *api.Client, name string
 	if text == "" {
 		return nil
 	}
+	for _, host := range ignored.names {
+		if !slices.Contains(last.CutsOff, host) {
+			c.note("--ignore-host %s has no effect: no host of that name depends on node %s", printable(host), name)
+		}
+	}
 	state := "the maintenance has not begun"
 	if last.MaintenanceUntil != nil {
 		state = fmt.Sprintf(`it stays in maintenance until "isergate cluster resume %s"`, name)

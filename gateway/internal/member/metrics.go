@@ -25,7 +25,7 @@ var (
 	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
 	descSlow    = desc("cluster_node_slow", "1 while the cluster avoids this node because its CPU, disk or link is slow.")
 	descSync    = desc("cluster_disk_probe_seconds", "Time to write and sync 4 KiB on the journal's disk; lower quartile of 16 probes.")
-	descPace = desc("cluster_pace_seconds", "Sync time of a majority of the voters, by which leases and timeouts grow; 0 while all disks are fast.")
+	descPace    = desc("cluster_pace_seconds", "Sync time of a majority of the voters, by which leases and timeouts grow; 0 while all disks are fast.")
 	descLink    = desc("cluster_link_probe_seconds", "Round trip of 12 KiB to a peer; lower quartile of 16 probes.", "peer")
 )
 

@@ -116,10 +116,15 @@ func (v *Volume) mark(state *catalog.State, d *deletion) error {
 }
 
 func checkUnmapped(state *catalog.State, entry *catalog.Volume) error {
-	if at := state.MappedAt(entry.ID); len(at) > 0 {
-		return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
+	at := state.MappedAt(entry.ID)
+	if len(at) == 0 {
+		return nil
 	}
-	return nil
+	if t := state.Target(at[0].Target); t.Scope == "" && state.HostName(t.Host) != "" {
+		return api.Errorf(api.CodeConflict, `volume %s is mapped to host %s: unmount it there, and run "isergate volume detach %[1]s %[2]s"`,
+			entry.Name, state.HostName(t.Host)).Because(api.ReasonVolumeMapped)
+	}
+	return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
 }
 
 func (v *Volume) purging() bool {
