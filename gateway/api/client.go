@@ -44,8 +44,8 @@ type Client struct {
 	peer    bool // made by NewClientOver
 	stale   atomic.Bool
 
-	failover *failover // if set, it sends the requests
-	advice   func(cause error) string
+	failover *failover                 // if set, it sends the requests
+	advice   *func(cause error) string // a pointer keeps Client comparable
 }
 
 var _ Service = (*Client)(nil)
@@ -112,13 +112,13 @@ func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *C
 
 // SetAdvice replaces the remedy in the error for a socket at which nothing listens, or that this
 // user may not open. If advice returns "", the usual remedy stays. Call it before the first request.
-func (c *Client) SetAdvice(advice func(cause error) string) { c.advice = advice }
+func (c *Client) SetAdvice(advice func(cause error) string) { c.advice = &advice }
 
 func (c *Client) remedy(cause error, usual string) string {
-	if c.advice == nil {
+	if c.advice == nil || *c.advice == nil {
 		return usual
 	}
-	return cmp.Or(c.advice(cause), usual)
+	return cmp.Or((*c.advice)(cause), usual)
 }
 
 // Unreachable reports whether err means that no node answered at the address.
