@@ -41,7 +41,7 @@ func TestHostCommands(t *testing.T) {
 	s.failsWith(exitFailed, api.ReasonAlreadyExists, "host add db2 "+hostInitiator)
 	s.ok("host add db2 --rename " + hostInitiator)
 	s.failsWith(exitFailed, api.ReasonVolumeAttached, "host remove db2")
-	s.exits(exitFailed, "volume delete db", "unmount it there", "volume detach db db2")
+	s.exits(exitFailed, "volume delete db", "unmount it there", "volume detach db HOST")
 	s.ok("volume detach db db2", "detached from db2")
 	s.ok("volume detach copy db2")
 	s.ok("host rm db2")

@@ -120,9 +120,9 @@ func checkUnmapped(state *catalog.State, entry *catalog.Volume) error {
 	if len(at) == 0 {
 		return nil
 	}
-	if t := state.Target(at[0].Target); t.Scope == "" && state.HostName(t.Host) != "" {
-		return api.Errorf(api.CodeConflict, `volume %s is mapped to host %s: unmount it there, and run "isergate volume detach %[1]s %[2]s"`,
-			entry.Name, state.HostName(t.Host)).Because(api.ReasonVolumeMapped)
+	if t := state.Target(at[0].Target); t.Scope == "" && state.HostName(t.Host) != "" { // a scoped token must not learn the name
+		return api.Errorf(api.CodeConflict, `volume %s is mapped to a host, which "isergate volume show %[1]s" names: unmount it there, and run "isergate volume detach %[1]s HOST"`,
+			entry.Name).Because(api.ReasonVolumeMapped)
 	}
 	return api.Errorf(api.CodeConflict, "volume %s is mapped: isergate lun unmap %s %d", entry.Name, at[0].Target, at[0].LUN).Because(api.ReasonVolumeMapped)
 }
