@@ -51,7 +51,7 @@ var parts = []part{
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
 	{name: "packages", shell: "make dist", readsAll: true, tier: testtier.Lab, match: ` TestDist`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
-	{name: "lab-site", readsAll: true, tier: testtier.Lab, match: ` TestSiteLab`},
+	{name: "lab-site", tier: testtier.Lab, match: ` TestSiteLab`},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
 	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},

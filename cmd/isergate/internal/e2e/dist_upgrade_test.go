@@ -16,7 +16,7 @@ const buildPackages = `
 nfpm=$1 deploy=$2 out=$3; export ARCH=amd64 PACKAGE_VERSION=$4 MAINTAINER='Test <test@example.com>' DEB_LIBC= RPM_LIBC=
 mkdir -p "$out"/work$4/{manual,tree/{man,completions}}; cd "$out/work$4"
 cp -r "$deploy" tree/deploy; cp -r "$deploy/package" .
-touch changelog.gz manual/index.md tree/{isergate,LICENSE,THIRD-PARTY-LICENSES,man/isergate.1.gz,completions/isergate.{bash,fish,zsh}}
+touch changelog.gz manual/index tree/{isergate,LICENSE,THIRD-PARTY-LICENSES,man/isergate.1.gz,completions/isergate.{bash,fish,zsh}}
 echo "# version $4" >>tree/deploy/isergate.yaml
 for format in deb rpm; do "$nfpm" package --config package/nfpm.yaml --packager $format --target "$out/$4.$format"; done`
 
