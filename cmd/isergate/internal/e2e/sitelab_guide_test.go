@@ -90,7 +90,7 @@ func (l *siteLab) checkGuideSite(machine string) {
 [ -e isergate ] || dpkg-deb --fsys-tarfile isergate_*.deb | tar -x --strip-components=3 ./usr/bin/isergate
 ./isergate --api https://$address:8443 --api-ca ca.pem --token-file api.token snapshot schedule list
 curl -fsS -o /dev/null --cacert ca.pem https://$address:8444
-curl -fsS -o /dev/null http://$address:8444`), "auto")
+[ $(curl -sS -o /dev/null -w '%{http_code}' http://$address:8444) = 400 ] # plain HTTP is for loopback only`), "auto")
 	var v api.Volume
 	if l.ask(machine, &v, "volume", "show", "db"); !v.Protected || !v.Encoding.Encrypted || v.Policy.Ack != "quorum" || v.State != "available" {
 		l.t.Errorf("at %s the volume is %+v", machine, v)
