@@ -110,6 +110,7 @@ func TestScriptOutcomes(t *testing.T) {
 		"a map without paths": {files: files{"multipathd/paths": "36a:sda:undef"}, says: "disk db has no working path", never: "resize"},
 		"a path of size 0":    {files: files{path + "block/sda/size": "0"}, says: "disk db has no working path", never: "resize"},
 		"a small map":         {files: files{"sys/block/dm-0/size": "1024"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
+		"a disk grew later":   {files: files{path + "block/sda/size": "4096"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
 		"a stale map":         {files: detached, says: "db is", calls: "multipath -f mpatha", never: "--logout"},
 		"a stale map in use":  {files: detached, broken: "multipath -f", says: "mpatha is still in use", calls: "disablequeueing map mpatha", never: "--rescan"},
 		"a newer disk":        {files: files{path + "wwid": "naa.6b", "lib/udev/scsi_id": "#!/bin/sh\necho 36b"}, says: "db is", never: "mpatha"},
