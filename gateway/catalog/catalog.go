@@ -40,7 +40,7 @@ var (
 	ErrVersion = errors.New("catalog: catalogue has an unknown version")
 	// ErrUncertain: a change failed at a point where it may or may not be on disk. The store
 	// refuses further changes; the next start finds out. If the disk was only full, the store takes
-	// the change back once there is room, and goes on.
+	// the change back once there is room, and continues.
 	ErrUncertain = errors.New("catalog: outcome of the last change is unknown")
 )
 
