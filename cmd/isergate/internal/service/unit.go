@@ -11,8 +11,9 @@ import (
 // unitDirs are where systemd looks for units, in the order of precedence.
 var unitDirs = []string{"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"}
 
-// Unit holds the words of each setting in the [Service] section, with the drop-ins applied. It is
-// read from the files, because systemd need not be running when a machine or an image is set up.
+// Unit holds the words of RequiresMountsFor and of each setting in the [Service] section, with the
+// drop-ins applied. It is read from the files, because systemd need not be running when a machine or
+// an image is set up.
 type Unit map[string][]string
 
 // ReadUnit returns the installed unit, or nil if there is none.
@@ -65,7 +66,7 @@ func (u Unit) add(text string) {
 		switch key, list := strings.TrimSpace(key), words(value); {
 		case strings.HasPrefix(line, "["):
 			section = line
-		case section != "[Service]" || !assigns:
+		case !assigns, section != "[Service]" && key != "RequiresMountsFor":
 		case len(list) == 0:
 			delete(u, key)
 		default:
