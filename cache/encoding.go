@@ -12,6 +12,7 @@ const (
 	formatLevel4 = 4
 	formatLevel5 = 5
 	formatLevel6 = 6
+	formatLevel7 = 7
 )
 
 // FormatLevel returns the level of the stored formats that the engine may write.
@@ -33,8 +34,8 @@ func (e *Engine) RaiseFormatLevel(level int) error {
 }
 
 func checkFormatLevel(level int) error {
-	if level < volumelog.Format2 || level > formatLevel6 {
-		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel6)
+	if level < volumelog.Format2 || level > formatLevel7 {
+		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel7)
 	}
 	return nil
 }
