@@ -74,13 +74,13 @@ func (s *simulation) build() {
 	if s.chance(0.4) {
 		s.masterKeys = []volumelog.MasterKey{{1}}
 	}
-	level, grace, clustered := oneOf(s, 4, 5, 6), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
+	level, grace, clustered := oneOf(s, 4, 5, 7), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
 	s.firstLevel = level
 	s.tracef("format level %d, %d master keys, gc.grace %s", level, len(s.masterKeys), grace)
 	for i, name := range []string{"a", "b", "c"} {
 		b := either(i == 0, s.buckets[0], oneOf(s, s.buckets[:]...))
 		o := siteOptions{
-			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 6, 0, level),
+			bucket: b.shared, nodes: either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), level: either(level == 7, 0, level),
 			keys: s.keyFile(), configure: func(c *config.Config) { c.GC.Grace, c.GC.KeepTombstones = grace, time.Minute },
 		}
 		if o.nodes == 3 && level >= 5 && s.seed%(4*clusterEvery) == clusterEvery {

@@ -20,13 +20,15 @@ const (
 	LevelFormat5 = 5
 	// LevelFormat6 adds the formats listed for level 6, under the same rule.
 	LevelFormat6 = 6
+	// LevelFormat7 adds the formats listed for level 7, under the same rule.
+	LevelFormat7 = 7
 	// Level is the feature level of the second release. A released constant cannot change, so use
 	// SupportedLevel for that of this program.
 	Level = LevelFormat3
 )
 
 // SupportedLevel returns the feature level of this program.
-func SupportedLevel() uint8 { return LevelFormat6 }
+func SupportedLevel() uint8 { return LevelFormat7 }
 
 // NodesBelow returns the addresses of the members, online or not, that lack a feature level.
 func (s *State) NodesBelow(level uint8) (addresses []string) {

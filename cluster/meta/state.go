@@ -25,6 +25,8 @@ type State struct {
 	Format5 bool `json:"format5,omitempty"`
 	// Format6 is set from LevelFormat6 on, and stops the fourth release.
 	Format6 bool `json:"format6,omitempty"`
+	// Format7 is set from LevelFormat7 on, and stops the fifth release.
+	Format7 bool `json:"format7,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`

@@ -29,6 +29,8 @@ type Update struct {
 	Format5 bool `json:"format5,omitempty"`
 	// Format6 does the same for LevelFormat6.
 	Format6 bool `json:"format6,omitempty"`
+	// Format7 does the same for LevelFormat7.
+	Format7 bool `json:"format7,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -66,7 +68,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	}
 	if next.Level > s.Level {
 		u.Level, u.Format4, u.Format5 = next.Level, next.Level >= LevelFormat4, next.Level >= LevelFormat5
-		u.Format6 = next.Level >= LevelFormat6
+		u.Format6, u.Format7 = next.Level >= LevelFormat6, next.Level >= LevelFormat7
 	}
 	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
@@ -114,6 +116,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 	}
 	s.Level = max(s.Level, u.Level)
 	s.Format4, s.Format5, s.Format6 = s.Level >= LevelFormat4, s.Level >= LevelFormat5, s.Level >= LevelFormat6
+	s.Format7 = s.Level >= LevelFormat7
 	if s.editsHold(u) {
 		return nil
 	}

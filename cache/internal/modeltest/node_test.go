@@ -19,7 +19,7 @@ import (
 )
 
 // newestLevel is the format level of a new installation.
-const newestLevel = 6
+const newestLevel = 7
 
 var errPowerOff = errors.New("power is off")
 
