@@ -38,15 +38,27 @@ var sealBuffers = sync.Pool{New: func() any { return new([lineSeals]byte) }}
 func (v *DiskVolume) Read(pieces []Piece) { v.ReadFor(context.Background(), pieces) }
 
 // ReadFor is Read that calls vfs.WillWait before it waits for the device. ctx does not end the read.
-func (v *DiskVolume) ReadFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, true) }
+func (v *DiskVolume) ReadFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, reading) }
+
+// ScanFor is ReadFor for a part of a long scan. It makes no line hot, however often it is repeated.
+func (v *DiskVolume) ScanFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, scanning) }
+
+// access says what a read changes in the index.
+type access uint8
+
+const (
+	verifying access = iota
+	reading
+	scanning
+)
 
 // Verify is Read without an effect on eviction or on the count of hits.
 func (v *DiskVolume) Verify(pieces []Piece) { v.VerifyFor(context.Background(), pieces) }
 
 // VerifyFor is to Verify what ReadFor is to Read.
-func (v *DiskVolume) VerifyFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, false) }
+func (v *DiskVolume) VerifyFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, verifying) }
 
-func (v *DiskVolume) read(ctx context.Context, pieces []Piece, use bool) {
+func (v *DiskVolume) read(ctx context.Context, pieces []Piece, use access) {
 	for len(pieces) > 0 && v.d.Up() {
 		n, data := 1, pieces[0].Data
 		for ; n < len(pieces); n++ {
@@ -63,10 +75,13 @@ func (v *DiskVolume) read(ctx context.Context, pieces []Piece, use bool) {
 
 // readAdjacent reads pieces whose buffers make up data. It does not lock the slot: if the writer
 // reuses it meanwhile, the seals do not match.
-func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []byte, use bool) {
+func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []byte, use access) {
 	d, from, to := v.d, pieces[0].Sector, pieces[len(pieces)-1].end()
-	if use {
+	switch use {
+	case reading:
 		v.sample(from, to, Fetched)
+	case scanning:
+		v.sample(from, to, markedScanned)
 	}
 	var room [packCells]span
 	spans := v.locate(from, to, use, room[:0])
@@ -83,7 +98,7 @@ func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []by
 		lo, hi := int(s.from), int(s.to)
 		if err := d.readSealed(ctx, s.slot, uint64(s.at), data[lo*sectorBytes:hi*sectorBytes], seals[lo*sealBytes:hi*sealBytes]); err != nil {
 			if d.vacated(s.slot) { // the line may have moved
-				v.readAdjacent(ctx, pieces, data, false)
+				v.readAdjacent(ctx, pieces, data, verifying)
 				return
 			}
 			d.readFailed(d.dataOffset(s.slot, uint64(s.at)), err)
@@ -107,7 +122,7 @@ func (v *DiskVolume) readAdjacent(ctx context.Context, pieces []Piece, data []by
 			v.forget(p.Sector, p.end())
 		}
 	}
-	if hit && use {
+	if hit && use != verifying {
 		d.c.stats.mediaHits.Inc()
 	}
 }
@@ -124,15 +139,18 @@ func (d *Disk) wasWritten(s span) bool {
 	return s.writes%2 != 0 || s.writes != d.writesOf(s.slot).Load()
 }
 
-// locate appends where the sectors [from, to) of one line may be. With use, it records a read.
-func (v *DiskVolume) locate(from, to uint64, use bool, spans []span) []span {
+// locate appends where the sectors [from, to) of one line may be. It records the access.
+func (v *DiskVolume) locate(from, to uint64, use access, spans []span) []span {
 	x, line := &v.d.index, from/LineSectors
 	wanted := overlapMask(line, from, to)
 	v.d.mu.Lock()
 	defer v.d.mu.Unlock()
 	if s := v.findLocked(from); s != 0 && x.entries[s].blocks&wanted != 0 {
-		if use {
+		switch use {
+		case reading:
 			x.touch(s, blockMask(line, from, to))
+		case scanning:
+			x.touch(s, 0)
 		}
 		spans = append(spans, span{slot: s, at: uint8(from % LineSectors), to: uint8(to - from)})
 		if wanted &^= x.entries[s].blocks; wanted == 0 {
@@ -141,7 +159,7 @@ func (v *DiskVolume) locate(from, to uint64, use bool, spans []span) []span {
 	}
 	packed, cells := x.packed.find(v, line, wanted)
 	for block := range eachBit(packed) { // read over what the line's slot has there
-		if use {
+		if use == reading {
 			x.packed.cell(cells[block]).reuse = maxFreq
 		}
 		start := line*LineSectors + uint64(block)*blockSectors

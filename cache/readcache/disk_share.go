@@ -68,7 +68,7 @@ func (d *Disk) vacate(keep uint32) (err error) {
 	x := &d.index
 	d.mu.Lock()
 	for s := x.slots; s > keep && err == nil; s-- {
-		if err = d.evictOneLocked(false); err == nil && x.entries[s].list != listFree && x.lists[listFree].n > 0 {
+		if err = d.evictOneLocked(newcomer{}); err == nil && x.entries[s].list != listFree && x.lists[listFree].n > 0 {
 			err = d.relocateLocked(s, x.lists[listFree].oldest)
 		}
 		d.removeLastLocked()

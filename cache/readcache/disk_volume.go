@@ -13,10 +13,22 @@ type DiskVolume struct {
 	number uint32
 	packed atomic.Int64 // blocks in packs; changed under d.mu
 
+	guessed atomic.Int64 // see TakeGoodGuesses
+
 	// Guarded by d.mu.
 	blocks int64 // that hold data in its lines' slots
 	pinned int64 // lines reserved
 	hot    int64 // lines that are protected, pinned or warm
+
+	probation int64 // lines in that list
+}
+
+// TakeGoodGuesses returns how many Speculated lines have had their first read since the last call.
+func (v *DiskVolume) TakeGoodGuesses() int64 {
+	if v.guessed.Load() == 0 {
+		return 0
+	}
+	return v.guessed.Swap(0)
 }
 
 // ResidentBytes returns how much of the volume is on the disk, counted in 4 KiB blocks.
@@ -135,7 +147,7 @@ func (v *DiskVolume) HotLines(cursor uint32) (lines []uint32, next uint32) {
 	}
 	cursor = min(cursor, v.d.maxSlots)
 	if v.eachSlot(cursor+1, cursor+1+part, func(_ uint32, e *entry) {
-		if e.list != listProbation {
+		if e.isHot() {
 			lines = append(lines, e.line)
 		}
 	}) {
@@ -211,7 +223,7 @@ func (v *DiskVolume) IsHot(sector uint64) bool {
 	s := v.findLocked(sector)
 	line := sector / LineSectors
 	packed, _ := v.d.index.packed.find(v, line, overlapMask(line, sector, sector+1))
-	return packed != 0 || s != 0 && v.d.index.entries[s].list != listProbation
+	return packed != 0 || s != 0 && v.d.index.entries[s].isHot()
 }
 
 // Touch counts a read that was served elsewhere. blocks has a bit for each 4 KiB of the sector's line.

@@ -19,13 +19,15 @@ type Source uint8
 // The sources of data.
 const (
 	Written    Source = iota // it was written to the volume
-	Fetched                  // it was read, or may be read soon
+	Fetched                  // it was read
 	Prefetched               // it is known to be hot
 	Warmed                   // it is hot on another node, and must not evict what is hot on this one
+	Speculated               // it may be read soon, and is evicted first if it is not
 
 	// Updates without data.
 	discarded
 	markedRead
+	markedScanned
 	callback
 )
 
@@ -89,6 +91,11 @@ func (v *DiskVolume) Discard(ctx context.Context, start, n uint64) {
 // does.
 func (v *DiskVolume) MarkRead(ctx context.Context, start, n uint64) {
 	v.d.enqueue(ctx, update{v: v, from: start, to: start + n, source: markedRead}, 0)
+}
+
+// MarkScanned is to MarkRead what ScanFor is to ReadFor.
+func (v *DiskVolume) MarkScanned(ctx context.Context, start, n uint64) {
+	v.d.enqueue(ctx, update{v: v, from: start, to: start + n, source: markedScanned}, 0)
 }
 
 // enqueue copies the update's data if copied, its length, is not 0.
@@ -296,7 +303,13 @@ func (u *update) applyToIndex() {
 		u.v.forget(u.from, u.to)
 		return
 	}
-	u.v.eachLine(u.from, u.to, func(_ uint32, e *entry) { e.read |= blockMask(uint64(e.line), u.from, u.to) })
+	u.v.eachLine(u.from, u.to, func(s uint32, e *entry) {
+		var blocks uint16
+		if u.source == markedRead {
+			blocks = blockMask(uint64(e.line), u.from, u.to)
+		}
+		u.v.d.index.markRead(s, blocks)
+	})
 }
 
 func (d *Disk) writesOf(slot uint32) *atomic.Uint32 { return &d.writes[slot%uint32(len(d.writes))] }
@@ -348,7 +361,7 @@ func (d *Disk) place(u *update) (slot uint32, at uint64, overwrite bool, err err
 	}
 	s := x.find(u.v.number, uint32(line))
 	if s == 0 {
-		if err := d.makeRoomLocked(u.source == Warmed && u.v.pinned == 0); err != nil || x.lists[listFree].n == 0 {
+		if err := d.makeRoomLocked(newcomer{u.v, u.source}); err != nil || x.lists[listFree].n == 0 {
 			return 0, 0, false, err
 		}
 		s = x.admit(u.v, uint32(line), u.source)
@@ -361,9 +374,12 @@ func (d *Disk) place(u *update) (slot uint32, at uint64, overwrite bool, err err
 // admit gives a free slot to a line.
 func (x *index) admit(v *DiskVolume, line uint32, source Source) (s uint32) {
 	to := uint8(listProbation)
-	if v.pinned > 0 {
+	switch {
+	case v.pinned > 0:
 		to = listPinned
-	} else if source == Fetched && x.wasEvicted(v.number, line) {
+	case source == Speculated:
+		to, x.shares.guessed = listSpeculative, x.evicted
+	case source == Fetched && x.wasEvicted(v.number, line):
 		to = listProtected
 	}
 	s = x.lists[listFree].oldest
@@ -387,13 +403,13 @@ func (x *index) addBlocks(s uint32, blocks uint16, source Source) {
 		x.protect(s)
 	case source == Warmed && e.list != listProtected:
 		x.warm(s)
-	case e.list == listProbation:
+	case e.list == listProbation, e.list == listSpeculative && source == Written:
 		x.move(s, listProbation) // its data is new again
 	}
 }
 
 // makeRoomLocked provides a free slot if it can. It releases the lock during I/O.
-func (d *Disk) makeRoomLocked(spareHot bool) error {
+func (d *Disk) makeRoomLocked(n newcomer) error {
 	x := &d.index
 	if limit := d.limitLocked(); x.lists[listFree].n == 0 && x.slots < limit && time.Since(d.fullAt) >= growInterval {
 		slots := min(x.slots+groupSlots, limit)
@@ -414,13 +430,13 @@ func (d *Disk) makeRoomLocked(spareHot bool) error {
 			return err
 		}
 	}
-	return d.evictOneLocked(spareHot)
+	return d.evictOneLocked(n)
 }
 
 // evictOneLocked evicts until a slot is free, if it can. It releases the lock during I/O.
-func (d *Disk) evictOneLocked(spareHot bool) error {
+func (d *Disk) evictOneLocked(n newcomer) error {
 	x := &d.index
-	for s := x.victim(spareHot); s != 0; s = x.victim(spareHot) {
+	for s := x.victim(n); s != 0; s = x.victim(n) {
 		if err := d.evictLocked(s); err != nil {
 			return err
 		}

@@ -1,7 +1,6 @@
 package readcache
 
 import (
-	"cmp"
 	"fmt"
 	"math/bits"
 	"unsafe"
@@ -21,6 +20,7 @@ type index struct {
 	volumes []*DiskVolume // by entry.volume; may be nil for an empty volume
 	packed  packIndex
 	evicted uint64 // slots so far
+	shares  shares
 
 	changed   []uint32 // pages of the index file that need writing
 	isChanged []bool   // by page
@@ -43,11 +43,14 @@ const (
 	listProbation // new lines; scans and bulk writes get no further
 	listProtected // lines that were read repeatedly
 	listPinned
-	listWarm // see disk_warm.go
+	listWarm        // see disk_warm.go
+	listSpeculative // lines that were fetched on a guess, until their first read
 	listCount
 )
 
 var countsAsHot = [listCount]int64{listProtected: 1, listPinned: 1, listWarm: 1}
+
+func (e *entry) isHot() bool { return countsAsHot[e.list] != 0 }
 
 type list struct{ oldest, newest, n uint32 }
 
@@ -143,7 +146,9 @@ func (x *index) move(s uint32, to uint8) {
 	if e := &x.entries[s]; e.list != to {
 		x.markChanged(s)
 		if e.volume != packVolume {
-			x.volumes[e.volume].hot += countsAsHot[to] - countsAsHot[e.list]
+			v := x.volumes[e.volume]
+			v.hot += countsAsHot[to] - countsAsHot[e.list]
+			x.shares.moved(v, e.list, to)
 		}
 	}
 	x.push(s, to)
@@ -195,7 +200,7 @@ func (x *index) setBlocks(s uint32, blocks uint16) {
 }
 
 // touch records a read. Only a block that is read again counts as reuse, so a scan never does,
-// whatever the size and order of its reads.
+// whatever the size and order of its reads. A read without blocks only ends a speculation.
 func (x *index) touch(s uint32, blocks uint16) {
 	e := &x.entries[s]
 	if e.read&blocks != 0 && e.reuse < maxFreq {
@@ -203,10 +208,25 @@ func (x *index) touch(s uint32, blocks uint16) {
 			x.move(s, listProtected)
 		}
 	}
-	if e.list == listWarm {
+	if e.list == listWarm && blocks != 0 {
 		x.move(s, listProtected)
 	}
-	e.read |= blocks
+	x.markRead(s, blocks)
+}
+
+// markRead records a read without counting it as reuse. A speculative line is then ranked as if that
+// read had fetched it.
+func (x *index) markRead(s uint32, blocks uint16) {
+	e := &x.entries[s]
+	if e.read |= blocks; e.list != listSpeculative {
+		return
+	}
+	x.volumes[e.volume].guessed.Add(1)
+	if blocks != 0 && x.wasEvicted(e.volume, e.line) {
+		x.move(s, listProtected)
+	} else {
+		x.move(s, listProbation)
+	}
 }
 
 // protect treats a line as if it had been read repeatedly.
@@ -221,54 +241,4 @@ func (x *index) protect(s uint32) {
 func (x *index) wasEvicted(volume, line uint32) bool {
 	at, fingerprint := x.hash(volume, line)
 	return x.ghosts[at] == fingerprint
-}
-
-// probationTarget is the length below which eviction spares the probation list.
-func (x *index) probationTarget() uint32 { return (x.slots - x.lists[listPinned].n) / 10 }
-
-// maxSecondChances bounds the time for which one eviction holds the lock.
-const maxSecondChances = 4096
-
-// victim returns the slot to evict. It returns 0 if a pack has become free instead, or if all slots are
-// pinned, or hot and to be spared.
-func (x *index) victim(spareHot bool) uint32 {
-	for chances := 0; x.lists[listFree].n == 0; {
-		s := cmp.Or(x.lists[listWarm].oldest, x.lists[listProtected].oldest)
-		if s == 0 || x.lists[listProbation].n > x.probationTarget() {
-			s = x.lists[listProbation].oldest
-		}
-		switch e := &x.entries[s]; {
-		case s == 0, spareHot && e.list == listProtected:
-			return 0
-		case e.volume != packVolume && x.volumes[e.volume].pinned > 0:
-			x.move(s, listPinned)
-		case e.list == listWarm, chances >= maxSecondChances:
-			return s
-		case e.volume == packVolume:
-			chances++
-			x.move(s, listProtected)
-			x.agePack(e.line)
-		case e.reuse > 0:
-			e.reuse--
-			chances++
-			x.move(s, listProtected)
-		default:
-			return s
-		}
-	}
-	return 0
-}
-
-// evict frees a victim.
-func (x *index) evict(s uint32) {
-	x.evicted++
-	if e := &x.entries[s]; e.list == listProbation && e.read != 0 {
-		// Two lines can share a ghost slot. If they are read alternately and always overwrite it, neither
-		// is recognized on its next read, and neither can displace a warm line. So while there are warm
-		// lines, overwrite an occupied slot only half of the time.
-		if at, fingerprint := x.hash(e.volume, e.line); x.lists[listWarm].n == 0 || x.ghosts[at] == 0 || mix(x.evicted)%2 == 0 {
-			x.ghosts[at] = fingerprint
-		}
-	}
-	x.clearSlot(s)
 }

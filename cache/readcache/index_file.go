@@ -51,7 +51,7 @@ func (d *Disk) encodeSector(sector []byte, first uint32) {
 		le.PutUint64(record, x.volumes[e.volume].tag)
 		le.PutUint32(record[8:], e.line)
 		le.PutUint16(record[12:], e.blocks)
-		if e.list != listProbation {
+		if e.isHot() {
 			record[14] = 1
 		}
 	}

@@ -57,6 +57,6 @@ func TestPinnedLinesAreNotEvicted(t *testing.T) {
 	writeLines(other, 0, 400, Prefetched)
 	wantLines(t, v, 0, 80, 80)
 	v.Pin(0)
-	writeLines(other, 1000, 400, Written)
+	writeLines(v, 1000, 400, Written)
 	wantLines(t, v, 0, 80, 0)
 }

@@ -52,6 +52,7 @@ func (v *DiskVolume) ModelWrite(start, n uint64) {
 }
 
 // sample models an access to the first line of the sectors [from, to). Most lines cost one hash.
+// The source is Written, Fetched for a read, or markedScanned.
 func (v *DiskVolume) sample(from, to uint64, source Source) {
 	d, line := v.d, from/LineSectors
 	hash, shift := mix(v.tag+line), d.sampleShift()
@@ -73,12 +74,16 @@ func (v *DiskVolume) sample(from, to uint64, source Source) {
 		}
 	}
 	key, blocks, packing := uint32(hash>>32), overlapMask(line, from, to), d.packing.Load()
+	read := blockMask(line, from, to)
+	if source == markedScanned {
+		read = 0
+	}
 	for i := range m.sizes {
 		if x := &m.sizes[i]; source == Written {
 			x.store(key, blocks, Written, packing)
-		} else if read := blockMask(line, from, to); !x.read(key, blocks, read) {
+		} else if !x.read(key, blocks, read) {
 			m.misses[i] += int64(to-from) * sectorBytes << shift
-			x.store(key, 1<<packCells-1, Fetched, packing).read |= read
+			x.store(key, 1<<packCells-1, source, packing).read |= read
 		}
 	}
 }
@@ -124,7 +129,7 @@ func (x *model) store(line uint32, blocks uint16, source Source, packing bool) *
 }
 
 func (x *model) makeRoom(packing bool) {
-	for s := x.victim(false); s != 0; s = x.victim(false) {
+	for s := x.victim(newcomer{}); s != 0; s = x.victim(newcomer{}) {
 		e := x.entries[s]
 		if x.evict(s); e.volume == packVolume || !packing {
 			continue

@@ -9,6 +9,8 @@ type Readahead struct {
 
 	streams [readaheadStreams]stream
 	uses    uint64
+	current int   // the stream of the last read
+	advance int64 // the size of that read, if it has advanced a sequential reader
 }
 
 const (
@@ -27,6 +29,7 @@ type stream struct {
 	next   int64 // where it is expected
 	ahead  int64 // up to where prefetching was asked for
 	window int64
+	length int64 // bytes by which reads have advanced it
 	hits   int
 	used   uint64 // for replacement; 0: free
 }
@@ -44,11 +47,14 @@ func (r *Readahead) Streams() (n int) {
 // Access notes a read of n bytes (> 0) at off, and returns the range to prefetch: n bytes
 // from off on, 0 if none. The caller clips it to the volume.
 func (r *Readahead) Access(off, n int64) (from, count int64) {
-	limit := r.Max
-	if limit <= 0 {
-		limit = 4 << 20
-	}
-	r.uses++
+	r.Follow(off, n)
+	return r.Extend()
+}
+
+// Follow is the first half of Access. It notes a read, and returns how many bytes its reader has read
+// in sequence, including these.
+func (r *Readahead) Follow(off, n int64) (length int64) {
+	r.uses, r.advance = r.uses+1, 0
 	end := off + n
 	slack := max(readaheadSlack, readaheadDepth*n)
 	var s *stream
@@ -56,7 +62,7 @@ func (r *Readahead) Access(off, n int64) (from, count int64) {
 	for i := range r.streams {
 		t := &r.streams[i]
 		if t.used != 0 && off >= t.next-slack && off <= t.next+slack && (t.hits >= readaheadProof || off == t.next) {
-			s = t
+			s, r.current = t, i
 			break
 		}
 		if t.used < oldest.used {
@@ -64,20 +70,33 @@ func (r *Readahead) Access(off, n int64) (from, count int64) {
 		}
 	}
 	if s == nil {
-		*oldest = stream{next: end, ahead: end, used: r.uses}
-		return 0, 0
+		*oldest = stream{next: end, ahead: end, used: r.uses, length: n}
+		return n
 	}
 	s.used = r.uses
 	if end <= s.next {
-		return 0, 0 // late, or again
+		return s.length // late, or again
 	}
-	s.next = end
+	s.next, s.length = end, s.length+min(end-s.next, max(n, readaheadSlack))
 	if s.hits++; n >= readaheadLarge {
 		s.hits = max(s.hits, readaheadProof)
 	}
-	if s.hits < readaheadProof {
+	if s.hits >= readaheadProof {
+		r.advance = n
+	}
+	return s.length
+}
+
+// Extend is the second half of Access. The caller may change Max between the two.
+func (r *Readahead) Extend() (from, count int64) {
+	s, n, limit := &r.streams[r.current], r.advance, r.Max
+	if n == 0 {
 		return 0, 0
 	}
+	if limit <= 0 {
+		limit = 4 << 20
+	}
+	end := s.next
 	s.ahead = max(s.ahead, end)
 	if s.window == 0 {
 		s.window = max(readaheadStart, 2*n)
