@@ -112,6 +112,7 @@ func (v *Volume) own(ctx context.Context, asked func() error) {
 	v.integrity.Schedule(term)
 	v.gc.Schedule(term)
 	v.scheduleAnchors(term)
+	defer v.tier.Schedule(term)()
 	if asked() == nil {
 		v.destage.Run(ctx)
 	}

@@ -313,7 +313,8 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.integrity = integrity.New(&v.env, integrityHost{v}, v.home, v.destage, &e.integrity)
 	v.integrity.SetNeedsObject(eff.Flush == Object)
 	parts := gc.Parts{Home: v.home, Tier: v.tier, Destage: v.destage, Integrity: v.integrity}
-	v.gc = gc.New(&v.env, gcHost{v}, parts, v.outlet.slots, e.opt.Collection.forBucket(cfg.Bucket, e.opt.Scrub))
+	collection := e.opt.Collection.forBucket(cfg.Bucket, e.opt.Scrub)
+	v.gc, v.prices = gc.New(&v.env, gcHost{v}, parts, v.outlet.slots, collection), collection.Prices
 
 	v.budget.limit, v.budget.ramp = e.budgetOf(cfg), rampMax
 	v.queueing.limit, v.pacing.turn.limit = 1, 1

@@ -226,7 +226,7 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64, repeated bool)
 			return err
 		}
 	}
-	if err := v.layOut(p, b, start, sectors); err != nil || b.clean.Empty() {
+	if err := v.layOut(p, b, start, sectors); err != nil {
 		return err
 	}
 	if repeated { // the first attempt has counted the read and started read-ahead

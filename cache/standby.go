@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// Follower keeps the map and the hot data of another site's volume on this node. It only reads the
+// Follower keeps the map and the working set of another site's volume on this node. It only reads the
 // bucket, and has no journal records. Restoring the volume on this engine closes the follower and
 // continues from its state. Safe for concurrent use.
 type Follower struct {
@@ -32,6 +32,9 @@ type FollowerStatus struct {
 	Time        time.Time // of that write, by its owner's clock
 	Generation  uint64
 	CachedBytes int64
+
+	WorkingSetBytes int64 // of the list that WarmWorkingSet has read
+	WorkingSetLate  bool  // the revision that it was given has not arrived yet, as in a mirror
 }
 
 // Follow opens a follower at the state that an earlier one saved. It makes no request. Only the ID,
@@ -123,6 +126,7 @@ func (f *Follower) CatchUp(ctx context.Context) error {
 		}
 		_, err := volumelog.FollowAll(ctx, v.home.Bucket, v.id, at.Position, at.LSN, replay)
 		t.load.Finish()
+		v.tier.Rewarm()
 		v.grow(v.home.At().Size)
 		_, saveErr := v.home.SaveUnless(ctx, func(saved home.Meta) bool {
 			now := v.home.At()
@@ -168,6 +172,15 @@ func (v *Volume) resumeFollowed(ctx context.Context, o *volumelog.RestoreOptions
 	return err
 }
 
+// WarmWorkingSet is Volume.WarmWorkingSet. After CatchUp, it fetches overwritten lines again.
+func (f *Follower) WarmWorkingSet(ctx context.Context, revision uint64) (more bool, err error) {
+	err = f.use(ctx, func(ctx context.Context) error {
+		more, err = f.v.tier.WarmSet(ctx, revision)
+		return err
+	})
+	return more, err
+}
+
 // Warm is Volume.Warm: it caches lines that are hot on the volume's owner.
 func (f *Follower) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	err = f.use(ctx, func(ctx context.Context) error {
@@ -183,7 +196,8 @@ func (f *Follower) Warm(ctx context.Context, lines []uint32) (more bool, err err
 // Status does no I/O.
 func (f *Follower) Status() FollowerStatus {
 	at := f.v.home.At()
-	return FollowerStatus{LSN(at.LSN), at.Time, f.v.ownership().Generation, f.v.tier.Status().ResidentBytes}
+	bytes, late := f.v.tier.WarmStatus()
+	return FollowerStatus{LSN(at.LSN), at.Time, f.v.ownership().Generation, f.v.tier.Status().ResidentBytes, bytes, late}
 }
 
 // Close keeps the saved map and the cached data. It is idempotent.

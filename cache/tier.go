@@ -89,37 +89,12 @@ func (e *Engine) CheckCacheSpace(size int64) error { return spaceError(e.tier.Ch
 func (v *Volume) SetPinned(pinned bool) error { return spaceError(v.tier.SetPinned(pinned)) }
 
 // StartPrefetch begins to load the whole volume into this node's read cache, unless a prefetch is
-// running. It verifies what is cached already, yields to reads, and fetches nothing if the data does
-// not fit. CacheStatus reports progress and the result. Replicas can prefetch too.
+// running. It verifies what is cached already, yields to reads, and loads only the working set if the
+// data does not fit. CacheStatus reports progress and the result. Replicas can prefetch too.
 func (v *Volume) StartPrefetch() error { return v.tier.StartPrefetch() }
 
 // CancelPrefetch stops a running prefetch. It has no effect on a pinned volume.
 func (v *Volume) CancelPrefetch() { v.tier.CancelPrefetch() }
-
-// HotLines returns the numbers of up to 65536 of the volume's 64 KiB lines that are hot in this
-// node's read cache, and the cursor for the next call. A round through the cache begins and ends
-// with cursor 0. A node that does not serve the volume returns none.
-func (v *Volume) HotLines(cursor uint32) (lines []uint32, next uint32) {
-	return v.tier.HotLines(cursor)
-}
-
-// HotBytes returns the size of the volume's working set in this node's read cache.
-func (v *Volume) HotBytes() int64 { return v.tier.HotBytes() }
-
-// SetCacheOwned says whether this node owns the volume. The cached data of a replica is evicted
-// before the hot data of owned volumes, unless it is pinned. A change scans the cache's index.
-func (v *Volume) SetCacheOwned(owned bool) { v.tier.SetOwned(owned) }
-
-// ExpireWarm ends a round of Warm calls. If the cache is short of room, it gives up the lines that
-// the round has not named.
-func (v *Volume) ExpireWarm() { v.tier.ExpireWarm() }
-
-// Warm keeps the owner's hot lines in a replica's read cache, and fetches a limited number of those
-// that are missing. It evicts no hot data. It reports whether another call with the same lines
-// should fetch more.
-func (v *Volume) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
-	return v.tier.Warm(ctx, lines)
-}
 
 // tierOptions leaves out the journal, which opens after the cache has been trimmed.
 func (e *Engine) tierOptions() tier.Options {
@@ -154,6 +129,8 @@ func (h tierHost) Pending() (dirtyBytes int64, lagging bool) {
 func (h tierHost) WithCompleteMap(t *work.Timeout, lookup func() error) error {
 	return h.v.withCompleteMap(t, lookup)
 }
+
+func (h tierHost) FreeDownloads() bool { return h.v.prices != nil && h.v.prices().EgressPerGiB == 0 }
 
 // running returns a volume that this node serves or follows, or nil.
 func (e *Engine) running(id uuid.UUID) *Volume {

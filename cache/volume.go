@@ -66,6 +66,7 @@ type Volume struct {
 	integrity *integrity.Checker
 	gc        *gc.Collector
 	outlet    *outlet
+	prices    func() gc.Prices // of the bucket; may be nil
 
 	ended    chan struct{}      // closed when the volume's goroutine has ended, or will never start
 	end      func()             // closes ended; may be called again

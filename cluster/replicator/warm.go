@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"math"
 	"net"
 	"slices"
 	"time"
@@ -14,10 +15,13 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/cluster/meta"
 )
 
-// WarmProtocol names the stream on which replicas ask owners what is hot in their read caches. It
-// carries only hints, so nodes that do not speak it work as before. Integers are little-endian.
+// WarmProtocol names the stream on which a successor asks an owner about a volume's working set. It
+// carries only hints, so nodes that do not speak it work as before. From format level 7, the cursor is
+// revisionCursor, and the two numbers in the response are the low and the high half of the revision of
+// the list in the bucket. Below that level, they are a page of the hot lines. Integers are little-endian.
 //
 //	request   0 volume | 16 cursor u32
 //	response  0 next cursor u32 | 4 count u32 | 8 count line numbers u32
@@ -29,6 +33,8 @@ const (
 	maxHotLines = 1 << 16
 	firstPages  = 16 // of a hot list in one round, until the successor is warm; then one
 	warmBatch   = 64 // requests in one write; they fit into any socket buffer
+
+	revisionCursor = math.MaxUint32
 )
 
 type hotRequest struct {
@@ -57,17 +63,27 @@ func readHotList(r io.Reader) (hotList, error) {
 	return l, binary.Read(r, binary.LittleEndian, l.lines)
 }
 
-// warmth is the progress of a successor through its owner's hot list.
+// load caches what the response to a cursor names.
+func (l hotList) load(ctx context.Context, v *cache.Volume, cursor uint32) (more bool, err error) {
+	if cursor != revisionCursor {
+		return v.Warm(ctx, l.lines)
+	} else if len(l.lines) != 2 {
+		return false, nil
+	}
+	return v.WarmWorkingSet(ctx, uint64(l.lines[0])|uint64(l.lines[1])<<32)
+}
+
+// warmth is the progress of a successor through a working set.
 type warmth struct {
 	epoch   uint64
 	cursor  uint32
-	listed  bool // the owner has hot lines
+	listed  bool // the owner has listed one
 	lacking bool // this pass has left out lines that a later one can fetch
 	warm    bool // the last pass has not
 }
 
-// Warmed reports whether this node is a volume's successor, and caches the owner's hot data or as
-// much of it as fits. It is false for a volume without hot data.
+// Warmed reports whether this node is a volume's successor, and caches its working set or as
+// much of it as fits. It is false for a volume without one.
 func (r *Replicator) Warmed(volume uuid.UUID) bool {
 	all, c := r.warmth.Load(), r.cluster.State().Configuration(volume)
 	if all == nil || c == nil {
@@ -77,7 +93,7 @@ func (r *Replicator) Warmed(volume uuid.UUID) bool {
 	return w.warm && w.listed && w.epoch == c.Epoch
 }
 
-// KeepWarm caches the hot data of the volumes whose designated successor this node is, and answers
+// KeepWarm caches the working sets of the volumes whose designated successor this node is, and answers
 // other successors, until the Replicator stops. It owns the stream, of WarmProtocol.
 func (r *Replicator) KeepWarm(s *link.Stream, volumes func() []*cache.Volume) {
 	r.serve(s, func(c net.Conn) { serveHotLists(c, volumes()) })
@@ -107,7 +123,11 @@ func serveHotLists(c net.Conn, volumes []*cache.Volume) {
 			return
 		}
 		var l hotList
-		if v := byID[req.Volume]; v != nil {
+		if v := byID[req.Volume]; v != nil && req.Cursor == revisionCursor {
+			if revision := v.WorkingSetRevision(); revision != 0 {
+				l.lines = []uint32{uint32(revision), uint32(revision >> 32)}
+			}
+		} else if v != nil {
 			l.lines, l.next = v.HotLines(req.Cursor)
 		}
 		if l.write(out) != nil || in.Buffered() == 0 && out.Flush() != nil {
@@ -135,6 +155,9 @@ func (r *Replicator) warm(s *link.Stream, volumes []*cache.Volume, before map[uu
 		if w.epoch != c.Epoch {
 			w = warmth{epoch: c.Epoch}
 		}
+		if state.Level >= meta.LevelFormat7 {
+			w.cursor = revisionCursor
+		}
 		progress[v.ID()], byOwner[c.Owner] = w, append(byOwner[c.Owner], v)
 	}
 	for owner, volumes := range byOwner {
@@ -151,10 +174,12 @@ func (r *Replicator) warmPage(s *link.Stream, owner uuid.UUID, volumes []*cache.
 	for i, l := range lists {
 		v, w := volumes[i], progress[volumes[i].ID()]
 		ctx, cancel := context.WithTimeout(r.ctx, warmTimeout)
-		more, warmErr := v.Warm(ctx, l.lines)
+		more, warmErr := l.load(ctx, v, w.cursor)
 		cancel()
 		w.listed, w.lacking = w.listed || len(l.lines) > 0, w.lacking || warmErr != nil
 		switch {
+		case w.cursor == revisionCursor:
+			w.warm = !more && warmErr == nil
 		case more:
 			w.warm = false
 		case l.next == 0:

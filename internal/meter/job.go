@@ -10,7 +10,8 @@ type Job string
 const (
 	Other      Job = "other"          // maps, records, probes, and all that names no job
 	Read       Job = "read"           // hosts' cache misses and read-ahead
-	Prefetch   Job = "prefetch"       // prefetches, pinning, and the warming of replicas
+	Prefetch   Job = "prefetch"       // prefetches and pinning
+	Warm       Job = "warm"           // storing working sets, and loading them on successors and new owners
 	Upload     Job = "upload"         // hosts' writes, with their checkpoints and snapshots
 	Collect    Job = "collect"        // surveys, deletions and compaction
 	Thin       Job = "thin"           // thinning of objects that snapshots keep

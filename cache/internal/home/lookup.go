@@ -17,7 +17,7 @@ import (
 // Lookup appends the map's extents in a range to out. If the node lacks that part of the map, it makes
 // one attempt to fetch it. Results for initiators need TryLookup and LookupWithin.
 func (h *Home) Lookup(start, sectors uint64, out []extent.Extent) ([]extent.Extent, error) {
-	out, _, err := h.lookup(h.env.Ctx, start, sectors, false, out)
+	out, err := h.LookupLocal(start, sectors, out)
 	if err != volumelog.ErrNotLocal {
 		return out, err
 	}
@@ -29,9 +29,15 @@ func (h *Home) Lookup(start, sectors uint64, out []extent.Extent) ([]extent.Exte
 	return h.fetchingLookup(ctx, start, sectors, out)
 }
 
+// LookupLocal is Lookup that makes no request, and fails with volumelog.ErrNotLocal instead.
+func (h *Home) LookupLocal(start, sectors uint64, out []extent.Extent) ([]extent.Extent, error) {
+	out, _, err := h.lookup(h.env.Ctx, start, sectors, false, out)
+	return out, err
+}
+
 // LookupWithin is Lookup for a command. It waits for the bucket, and for a map that lags behind collection.
 func (h *Home) LookupWithin(t *work.Timeout, start, sectors uint64, out []extent.Extent) ([]extent.Extent, error) {
-	out, _, err := h.lookup(h.env.Ctx, start, sectors, false, out)
+	out, err := h.LookupLocal(start, sectors, out)
 	if err != volumelog.ErrNotLocal {
 		return out, err
 	}

@@ -41,6 +41,7 @@ func (h host) Dirty(start, sectors uint64, out []extent.Extent) []extent.Extent 
 }
 
 func (h host) WithCompleteMap(_ *work.Timeout, lookup func() error) error { return lookup() }
+func (h host) FreeDownloads() bool                                        { return false }
 func (h host) Relative(uuid.UUID) *tier.Tier                              { return nil }
 func (h host) Pending() (int64, bool)                                     { return 0, false }
 

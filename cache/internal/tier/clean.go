@@ -233,7 +233,7 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 	case !space.full && n.mergeWithLines(files):
 	default:
 		n.markFull()
-		return n.moveSegment(files[0].ID, true, (*Tier).isHot)
+		return n.moveSegment(files[0].ID, true, (*Tier).survivors)
 	}
 	if err != nil && n.ctx.Err() == nil {
 		n.opt.Logger.Warn("read cache: cannot write a segment; data is copied out of the journal instead", "err", err)
@@ -288,15 +288,15 @@ func (n *Node) fitMemory(segments []pool.Segment) bool {
 }
 
 // moveSegment copies a segment's data to the disk, and reports whether the segment is empty now. It drops
-// the parts that keep, unless it is nil, refuses. With force it also drops the data of volumes that are not open.
-func (n *Node) moveSegment(segment uint64, force bool, keep func(*Tier, extent.Extent) bool) bool {
+// the parts that keep, unless it is nil, leaves out. With force it also drops the data of volumes that are not open.
+func (n *Node) moveSegment(segment uint64, force bool, keep func(*Tier, []extent.Extent) []extent.Extent) bool {
 	return n.pool.Expire(segment, func(id uuid.UUID, list []extent.Extent) bool {
 		t := n.opt.Volume(id)
 		if t == nil {
 			return force
 		}
 		if keep != nil {
-			list = slices.DeleteFunc(byLine(list), func(x extent.Extent) bool { return !keep(t, x) })
+			list = keep(t, list)
 		}
 		t.move(t.env.Ctx, list, readcache.Written)
 		return t.env.Ctx.Err() == nil // otherwise the next start goes on

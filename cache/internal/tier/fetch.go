@@ -23,23 +23,12 @@ type priority int
 
 const (
 	demand  priority = iota // a command waits for it
-	ahead                   // read-ahead
-	bulk                    // prefetch and pinning
+	ahead                   // read-ahead, and guesses around a miss
+	listed                  // the starts and recent lines of a working set
+	bulk                    // prefetch, pinning, and the hot lines of an owner
 	refill                  // uploaded data that the disk had no time for
 	warming                 // what is hot on the owner
 )
-
-func (p priority) source() readcache.Source {
-	switch p {
-	case bulk:
-		return readcache.Prefetched
-	case warming:
-		return readcache.Warmed
-	case refill:
-		return readcache.Written
-	}
-	return readcache.Fetched
-}
 
 const (
 	maxFetchFrames  = 64 // 4 MiB in one GET
@@ -55,13 +44,14 @@ var errNotCached = errors.New("the read cache's disk has failed or stalled")
 // Fetcher schedules the GETs of volume data from one bucket. It merges neighbouring frames, shares
 // a GET among all who want its frames, and keeps part of the bucket's requests for demand reads.
 type Fetcher struct {
-	number    uint32         // tells the frames of different buckets apart
-	requests  int            // the bucket's limit
-	mostExtra int            // small demand fetches beyond that
-	memory    int64          // bytes of buffers for background fetches; demand fetches get a third as much
-	window    atomic.Int64   // bytes of read-ahead that cover the bucket's latency
-	peeks     *fair.Slots    // GETs of Peek
-	turns     [2]*fair.Slots // by lane: one slot, for the queue that starts the next fetch
+	number       uint32         // tells the frames of different buckets apart
+	requests     int            // the bucket's limit
+	mostExtra    int            // small demand fetches beyond that
+	memory       int64          // bytes of buffers for background fetches; demand fetches get a third as much
+	window       atomic.Int64   // bytes of read-ahead that cover the bucket's latency
+	peeks        *fair.Slots    // GETs of Peek
+	lists, loads *fair.Slots    // requests for working sets, and steps that load them
+	turns        [2]*fair.Slots // by lane: one slot, for the queue that starts the next fetch
 
 	mu       sync.Mutex // guards what follows, and all fetches and requests
 	byFrame  map[frameID]*fetch
@@ -117,9 +107,11 @@ func (g *fetch) frame(i int) volumelog.Location {
 
 // want is a part that a request needs.
 type want struct {
-	part extent.Extent
-	into *readcache.Piece // of a demand read
-	req  *request
+	part  extent.Extent
+	into  *readcache.Piece // of a demand read
+	req   *request
+	scan  bool // see Request
+	guess bool // it may share a GET with the request, which does not wait for it
 }
 
 // request is a set of wants that were submitted together. A demand want is complete when its data
@@ -130,6 +122,7 @@ type request struct {
 	pri       priority
 	fetches   []*fetch
 	cached    []want // left out; see submit
+	bytes     int64  // of the frames of the fetches that it has added
 	left      int
 	err       error // the first
 	abandoned bool
@@ -142,6 +135,7 @@ func (n *Node) NewFetcher() *Fetcher {
 		number: n.fetchers.Add(1) - 1, requests: n.opt.BucketRequests, memory: min(n.opt.MemoryBytes/4*3, 96<<20),
 		byFrame: map[frameID]*fetch{}, queues: map[queueID][]*fetch{},
 		peeks: fair.NewSlots(n.opt.BucketRequests / 4), turns: [2]*fair.Slots{fair.NewSlots(1), fair.NewSlots(1)},
+		lists: fair.NewSlots(n.opt.BucketRequests / 4), loads: fair.NewSlots(2),
 	}
 	f.room.L = &f.mu
 	f.mostExtra = fair.MaxRequests(f.requests) - f.requests
@@ -167,28 +161,34 @@ func sortByLocation(wants []want) {
 // those that the disk's index lists, because their fetch may have ended since the caller looked.
 func (f *Fetcher) submit(t *Tier, job meter.Job, wants []want, pri priority, unlessCached bool) *request {
 	sortByLocation(wants)
-	r := &request{f: f, t: t, pri: pri, left: len(wants) + 1, done: make(chan struct{})}
+	r := &request{f: f, t: t, pri: pri, left: 1, done: make(chan struct{})}
+	guesses := &request{f: f, t: t, pri: ahead, left: 1} // never done
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var added, promoted []*fetch
 	for _, w := range wants {
-		w.req = r
+		if w.req = r; w.guess {
+			w.req = guesses
+		}
 		id := t.frameID(home.FrameOf(&w.part))
 		g := f.byFrame[id]
 		if g == nil && unlessCached && t.diskFor(&w.part).Contains(w.part.Start, w.part.Sectors) {
-			r.cached = append(r.cached, w)
-			r.left--
+			w.req.cached = append(w.req.cached, w)
 			continue
 		}
+		w.req.left++
 		if g == nil {
 			if len(added) == 0 || !f.extendLocked(added[len(added)-1], id.loc) {
-				added = append(added, &fetch{t: t, run: frameRun{first: id.loc}, n: 1, start: w.part.Start, pri: pri, job: job, queued: time.Now()})
+				added = append(added, &fetch{t: t, run: frameRun{first: id.loc}, n: 1, start: w.part.Start, pri: w.req.pri, job: job, queued: time.Now()})
 			}
 			g = added[len(added)-1]
 			f.byFrame[id] = g
 		}
 		if g.wants = append(g.wants, w); len(added) > 0 && g == added[len(added)-1] {
-			g.wanted += home.PayloadOf(&w.part)
+			g.wanted, g.pri = g.wanted+home.PayloadOf(&w.part), min(g.pri, w.req.pri)
+		}
+		if w.guess {
+			continue
 		}
 		if len(r.fetches) == 0 || r.fetches[len(r.fetches)-1] != g {
 			r.fetches = append(r.fetches, g)
@@ -200,7 +200,10 @@ func (f *Fetcher) submit(t *Tier, job meter.Job, wants []want, pri priority, unl
 			promoted = append(promoted, g)
 		}
 	}
-	slices.SortFunc(added, func(a, b *fetch) int { return cmp.Compare(a.start, b.start) })
+	slices.SortFunc(added, func(a, b *fetch) int { return cmp.Or(cmp.Compare(a.pri, b.pri), cmp.Compare(a.start, b.start)) })
+	for _, g := range added {
+		r.bytes += int64(g.n) * volumelog.FramePayload
+	}
 	for _, g := range slices.Concat(promoted, added) {
 		f.enqueueLocked(t, g)
 	}
@@ -401,10 +404,10 @@ func (f *Fetcher) admitLocked(g *fetch) (written bool) {
 			t := w.req.t
 			if line := w.part.Start / readcache.LineSectors; !admitted[volumeLine{t, line}] {
 				admitted[volumeLine{t, line}] = true
-				ok = t.admitFetched(t.env.Ctx, line*readcache.LineSectors, readcache.LineSectors, &g.run, w.req.pri.source()) && ok
+				ok = t.admitFetched(t.env.Ctx, line*readcache.LineSectors, readcache.LineSectors, &g.run, purpose{pri: w.req.pri, scan: w.scan}.source()) && ok
 			}
 			if w.req.pri == demand {
-				t.diskFor(&w.part).MarkRead(t.env.Ctx, w.part.Start, w.part.Sectors)
+				t.markRead(t.env.Ctx, &w.part, w.scan)
 			}
 		}
 		var err error

@@ -49,6 +49,8 @@ type fetchTiming struct {
 	extra   float64                    // fetches that may run beyond the limit
 	setback time.Time                  // when extra was last halved
 	credit  int                        // for hedges
+	fastest time.Duration              // of the recent GETs
+	around  int64                      // see adaptAround
 }
 
 // adaptLocked learns from a GET. Read-ahead grows with latency, unless the link is saturated: more
@@ -62,6 +64,7 @@ func (f *Fetcher) adaptLocked(g *fetch, took time.Duration, err error) {
 		t.limit = min(t.limit+wireBytes(g.n), f.memory)
 	}
 	if err == nil {
+		t.adaptAround(int64(g.n)*volumelog.FramePayload, took)
 		t.credit = min(t.credit+1, hedgeBurst*hedgeCost)
 		for _, average := range []*time.Duration{&t.latency, &t.bySize[sizeClass(g.n)]} {
 			if *average == 0 {

@@ -13,6 +13,22 @@ import (
 type purpose struct {
 	admits bool     // data from memory or an ancestor is copied to the volume's place on the disk
 	pri    priority // of that copy
+	scan   bool     // the command makes no data hot
+}
+
+// source returns the rank of the copy.
+func (p purpose) source() readcache.Source {
+	switch {
+	case p.pri == ahead, p.scan:
+		return readcache.Speculated
+	case p.pri == demand:
+		return readcache.Fetched
+	case p.pri == bulk:
+		return readcache.Prefetched
+	case p.pri == warming:
+		return readcache.Warmed
+	}
+	return readcache.Written
 }
 
 // peeking leaves the disk's content and its order of eviction as they are.
@@ -44,7 +60,9 @@ func (t *Tier) readLocal(ctx context.Context, parts []extent.Extent, pieces []re
 func (t *Tier) fromDiskOrPool(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
 	read := (*readcache.DiskVolume).VerifyFor
 	var hit func(extent.Extent)
-	if p.isCommand() {
+	if p.scan {
+		read, hit = (*readcache.DiskVolume).ScanFor, func(extent.Extent) { t.node.Memory.CountMediaHit() }
+	} else if p.isCommand() {
 		read, hit = (*readcache.DiskVolume).ReadFor, func(at extent.Extent) {
 			t.node.Memory.CountMediaHit()
 			t.node.pool.CountHit(t.env.ID, at)
@@ -76,7 +94,7 @@ func (t *Tier) fromMemory(ctx context.Context, x *extent.Extent, into []byte, p 
 		return false
 	}
 	if p.admits {
-		return t.useFrame(p.admission(ctx), ref, x, into, p.pri)
+		return t.useFrame(p.admission(ctx), ref, x, into, p)
 	}
 	defer ref.Release()
 	return copyPart(into, ref.Bytes(), x)
@@ -105,7 +123,7 @@ func (t *Tier) fromAncestors(ctx context.Context, x *extent.Extent, into []byte,
 			if now, _ := t.LookupClean(x.Start, x.Sectors); len(now) != 1 || now[0] != *x {
 				return false
 			}
-			return t.diskFor(x).Write(ctx, readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: into}, p.pri.source())
+			return t.diskFor(x).Write(ctx, readcache.Piece{Sector: x.Start, Version: t.versionOf(x), Data: into}, p.source())
 		})
 	}
 	return found

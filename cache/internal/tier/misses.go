@@ -5,7 +5,7 @@ import "github.com/isergate/isergate/cache/extent"
 // Misses returns how many extents of the home map begin with uncached data. It does no I/O.
 func (t *Tier) Misses(list []extent.Extent) (n int) {
 	for _, x := range list {
-		if x = firstPart(x); !t.inPool(x) && !t.diskFor(&x).Contains(x.Start, x.Sectors) {
+		if !t.isIndexed(firstPart(x)) {
 			n++
 		}
 	}

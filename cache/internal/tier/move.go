@@ -35,9 +35,15 @@ func byLine(list []extent.Extent) (parts []extent.Extent) {
 	return parts
 }
 
-// isHot reports whether a part survives the eviction of its segment.
-func (t *Tier) isHot(x extent.Extent) bool {
-	return t.node.pool.IsHot(t.env.ID, x.Start) || t.disk.IsHot(x.Start) || t.disk.Pinned() > 0
+// survivors returns the parts of list that outlast the eviction of their segment: the working set.
+func (t *Tier) survivors(list []extent.Extent) []extent.Extent {
+	if t.disk.Pinned() > 0 {
+		return list
+	}
+	once := t.onceLines()
+	return slices.DeleteFunc(byLine(list), func(x extent.Extent) bool {
+		return !once[uint32(x.Start/readcache.LineSectors)] && !t.node.pool.IsHot(t.env.ID, x.Start) && !t.disk.IsHot(x.Start)
+	})
 }
 
 // moveHotLines moves some of the pool's hot lines to the disk, and reports whether there were any.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -104,7 +106,7 @@ func (t *Tier) startPrefetch(now bool) {
 		p.status, delay = PrefetchStatus{Running: true}, 0
 	}
 	if p.again = true; p.cancel == nil {
-		ctx, cancel := context.WithCancel(t.env.Ctx)
+		ctx, cancel := context.WithCancel(meter.WithJob(t.env.Ctx, meter.Prefetch))
 		p.cancel = cancel
 		t.node.spawn(func() { t.prefetchLoop(ctx, delay) })
 	}
@@ -188,6 +190,13 @@ func (t *Tier) prefetchPass(ctx context.Context) error {
 	total, space, err := t.measure(ctx)
 	if err == nil {
 		err = t.CheckSpace(space)
+	}
+	if errors.As(err, new(*SpaceError)) && t.disk.Pinned() == 0 {
+		if found, loadErr := t.loadSet(ctx); loadErr != nil {
+			return fmt.Errorf("%w; loading its working set failed: %w", err, loadErr)
+		} else if found {
+			return fmt.Errorf("only the working set was loaded, as far as it fits: %w", err)
+		}
 	}
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/meter"
@@ -24,6 +25,7 @@ import (
 type Request struct {
 	parts  []extent.Extent
 	pieces []readcache.Piece // one for each part
+	scan   bool              // the read is part of a long sequential run
 }
 
 // Empty reports whether nothing was added.
@@ -54,11 +56,14 @@ func (t *Tier) Add(r *Request, list []extent.Extent, bufs [][]byte) {
 	}
 }
 
-// Start begins the read of n bytes at off. It reads ahead, fills r from the cache, counts hits and
+// Start begins the read of n bytes at off. It observes the read, fills r from the cache, counts hits and
 // misses, and reports whether r is complete. If it is not, call ReadBucket next.
 func (t *Tier) Start(ctx context.Context, r *Request, off, n int64) (complete bool) {
+	t.observe(r, off, n) // first: a reader with many commands in flight has sent the next ones
+	if r.Empty() {
+		return true
+	}
 	t.env.Activity.Add(1)
-	t.readAhead(off, n) // first: a reader with many commands in flight has sent the next ones
 	hit, missed := t.ReadCached(ctx, r)
 	t.hits.Add(hit)
 	if missed > 0 {
@@ -68,10 +73,49 @@ func (t *Tier) Start(ctx context.Context, r *Request, off, n int64) (complete bo
 	return missed == 0
 }
 
+// observe learns from a host's read, wherever its data is, and reads ahead.
+func (t *Tier) observe(r *Request, off, n int64) {
+	if n == 0 {
+		return
+	}
+	now, guessed := time.Now(), t.goodGuesses()
+	var from, ahead int64
+	t.hostMu.Lock()
+	if guessed > 0 {
+		t.credit.earn(guessed)
+	}
+	run := t.ahead.Follow(off, n)
+	began := t.recorder.Read(now, off, n, run)
+	if !r.Empty() {
+		from, ahead = t.nextAheadLocked(run)
+	}
+	t.hostMu.Unlock()
+	if r.scan = run > workingset.ScanBytes; began {
+		t.set.saver.Wake()
+	}
+	t.readAhead(from, ahead)
+}
+
+// anticipate returns guesses to fetch with the missing parts of a read. If the host is repeating a known
+// start, it loads that too.
+func (t *Tier) anticipate(missing []want) []want {
+	now := time.Now()
+	t.hostMu.Lock()
+	start := t.recorder.Missed(now, int64(missing[0].part.Start)*work.SectorBytes)
+	first := t.recorder.Starting(now) && len(t.recorder.Starts()) == 0
+	t.hostMu.Unlock()
+	if start != nil {
+		t.node.spawn(func() { t.loadStart(start) })
+	} else if first && t.image() != nil && !t.set.wantsOrigin.Swap(true) {
+		t.set.loader.Wake()
+	}
+	return t.around(missing)
+}
+
 // ReadCached fills the parts that this node has, and counts their bytes and those of the others.
 // ctx is told before a wait for the disk, and does not end it.
 func (t *Tier) ReadCached(ctx context.Context, r *Request) (hit, missed int64) {
-	t.readLocal(ctx, r.parts, r.pieces, purpose{admits: true, pri: demand})
+	t.readLocal(ctx, r.parts, r.pieces, purpose{admits: true, pri: demand, scan: r.scan})
 	for i := range r.pieces {
 		if p := &r.pieces[i]; p.Found {
 			hit += int64(len(p.Data))
@@ -93,15 +137,24 @@ func (t *Tier) frameKey(loc volumelog.Location) readcache.Key {
 }
 
 // useFrame copies a part from its frame, admits it, and releases the frame.
-func (t *Tier) useFrame(ctx context.Context, ref readcache.Ref, x *extent.Extent, into []byte, pri priority) bool {
+func (t *Tier) useFrame(ctx context.Context, ref readcache.Ref, x *extent.Extent, into []byte, p purpose) bool {
 	defer ref.Release()
 	if t.node.disk.Up() {
-		t.admitFetched(ctx, x.Start, x.Sectors, &frameRun{first: home.FrameOf(x), frames: [][]byte{ref.Bytes()}}, pri.source())
-		if pri == demand {
-			t.diskFor(x).MarkRead(ctx, x.Start, x.Sectors)
+		t.admitFetched(ctx, x.Start, x.Sectors, &frameRun{first: home.FrameOf(x), frames: [][]byte{ref.Bytes()}}, p.source())
+		if p.pri == demand {
+			t.markRead(ctx, x, p.scan)
 		}
 	}
 	return copyPart(into, ref.Bytes(), x)
+}
+
+// markRead records the read for which a part was just admitted.
+func (t *Tier) markRead(ctx context.Context, x *extent.Extent, scan bool) {
+	if scan {
+		t.diskFor(x).MarkScanned(ctx, x.Start, x.Sectors)
+	} else {
+		t.diskFor(x).MarkRead(ctx, x.Start, x.Sectors)
+	}
 }
 
 // ReadBucket fetches all missing parts at once. After a failure it retries one of them alone until
@@ -114,12 +167,18 @@ func (t *Tier) ReadBucket(ctx context.Context, r *Request) error {
 	}
 	t.reader.Store(job)
 	ctx = meter.WithJob(ctx, job)
-	for {
+	bytes := bytesIn(r.parts)
+	t.awaited.Add(bytes)
+	defer t.awaited.Add(-bytes)
+	for guess := job == meter.Read; ; guess = false {
 		var wants []want
 		for i := range r.pieces {
 			if !r.pieces[i].Found {
-				wants = append(wants, want{part: r.parts[i], into: &r.pieces[i]})
+				wants = append(wants, want{part: r.parts[i], into: &r.pieces[i], scan: r.scan})
 			}
+		}
+		if guess && len(wants) > 0 {
+			wants = append(wants, t.anticipate(wants)...)
 		}
 		req := t.fetcher.submit(t, job, wants, demand, true)
 		for _, w := range req.cached { // a fetch has ended since the disk was read
@@ -161,7 +220,7 @@ func (t *Tier) retryPart(ctx context.Context, x *extent.Extent, into []byte) err
 	}
 	for retry := backoff.New(50*time.Millisecond, 2*time.Second); ; {
 		ref, err := t.node.Memory.Get(ctx, t.frameKey(loc), get)
-		if err == nil && !t.useFrame(noWait, ref, x, into, demand) {
+		if err == nil && !t.useFrame(noWait, ref, x, into, purpose{pri: demand}) {
 			err = home.ErrShortObject
 		}
 		if home.IsDamage(err) {

@@ -20,38 +20,44 @@ const minReadAhead = 4 << 20
 // is cached. After so many steps in a row that were, its read-ahead rests until a read misses.
 const cachedStepsToRest = 32
 
-// readAhead fetches what a sequential reader will ask for next.
-func (t *Tier) readAhead(off, n int64) {
+// nextAheadLocked returns the range that a reader will ask for next, after run bytes in sequence.
+func (t *Tier) nextAheadLocked(run int64) (from, n int64) {
 	if t.cachedSteps.Load() >= cachedStepsToRest {
-		return
+		return 0, 0
 	}
-	// Fetched data must not be evicted before it is read. In a full cache, new data gets a tenth.
+	// Fetched data must not be evicted before it is read.
 	space := t.node.opt.MemoryBytes / 16
 	if t.node.disk.Up() {
 		space = max(space, t.node.streams.space.Load())
 	}
-	t.aheadMu.Lock()
-	t.ahead.Max = min(space, t.fetcher.window.Load())
-	from, n := t.ahead.Access(off, n)
-	t.aheadMu.Unlock()
+	// A window smaller than the reader's commands in flight would never get ahead of them.
+	window := max(t.credit.window(run), 2*min(t.awaited.Load(), run))
+	t.ahead.Max = min(space, window, t.fetcher.window.Load())
+	return t.ahead.Extend()
+}
+
+// readAhead fetches n bytes at from in the background.
+func (t *Tier) readAhead(from, n int64) {
 	n = min(n, t.env.Size.Load()-from)
 	start, sectors := uint64(from)/work.SectorBytes, uint64(n)/work.SectorBytes
 	if n <= 0 || t.disk.Contains(start, sectors) || t.home.Gate.Closed() != nil {
 		return
 	}
 	t.node.spawn(func() {
-		t.aheadMu.Lock()
+		t.hostMu.Lock()
 		streams := t.ahead.Streams()
-		t.aheadMu.Unlock()
+		t.hostMu.Unlock()
 		t.node.streams.update(t, streams)
 		if list, err := t.lookupAhead(start, sectors); err == nil { // the reader will see the error
 			if parts := t.uncached(list); len(parts) > 0 {
 				t.cachedSteps.Store(0)
-				t.load(t.env.Ctx, parts, ahead)
-			} else if t.image() != nil && t.cachedSteps.Add(1) >= cachedStepsToRest {
-				t.aheadMu.Lock()
-				t.ahead = readcache.Readahead{} // its streams would be out of date afterwards
-				t.aheadMu.Unlock()
+				job, known := t.reader.Load().(meter.Job)
+				if !known {
+					job = meter.Read
+				}
+				t.spend(t.load(meter.WithJob(t.env.Ctx, job), parts, ahead).bytes)
+			} else if t.image() != nil {
+				t.cachedSteps.Add(1)
 			}
 		}
 	})
@@ -79,14 +85,19 @@ func (t *Tier) lookupAhead(start, sectors uint64) ([]extent.Extent, error) {
 func (t *Tier) uncached(list []extent.Extent) (parts []extent.Extent) {
 	t.awaitFill(t.env.Ctx, list...)
 	for x := range partsOf(list...) {
-		if !t.inPool(x) && !t.diskFor(&x).Contains(x.Start, x.Sectors) {
+		if !t.isIndexed(x) {
 			parts = append(parts, x)
 		}
 	}
 	return parts
 }
 
-// load starts to bring parts into the cache.
+// isIndexed reports whether the pool or the disk lists a part. It does no I/O.
+func (t *Tier) isIndexed(x extent.Extent) bool {
+	return t.inPool(x) || t.diskFor(&x).Contains(x.Start, x.Sectors)
+}
+
+// load starts to bring parts into the cache. Its requests count as meter.Read, unless ctx names a job.
 func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *request {
 	buf := wires[0].Get().(*[]byte)
 	defer wires[0].Put(buf)
@@ -97,13 +108,7 @@ func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *r
 			wants = append(wants, want{part: x})
 		}
 	}
-	job := meter.Read
-	if reader, known := t.reader.Load().(meter.Job); known && pri == ahead {
-		job = reader
-	} else if pri == bulk || pri == warming {
-		job = meter.Prefetch
-	}
-	return t.fetcher.submit(t, job, wants, pri, pri == ahead)
+	return t.fetcher.submit(t, meter.JobOf(meter.WithDefaultJob(ctx, meter.Read)), wants, pri, pri == ahead || pri == listed)
 }
 
 // streamCount divides the disk space for read-ahead among the sequential readers of all volumes.
@@ -133,5 +138,5 @@ func (c *streamCount) update(t *Tier, n int) {
 		total += s.n
 	}
 	usage := t.node.disk.Usage()
-	c.space.Store((usage.Capacity - usage.Pinned) / 16 / int64(max(total, 1)))
+	c.space.Store((usage.Capacity - usage.Pinned) / readcache.SpeculativeShare / int64(max(total, 1)))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -32,6 +33,8 @@ type Host interface {
 	Relative(id uuid.UUID) *Tier
 	// Missing returns the error for a read that found the object of x missing or corrupt.
 	Missing(ctx context.Context, x *extent.Extent, cause error) error
+	// FreeDownloads reports whether the bucket's store charges nothing for egress.
+	FreeDownloads() bool
 }
 
 // Tier is one volume's part of the read cache. Safe for concurrent use.
@@ -56,13 +59,22 @@ type Tier struct {
 	reader       atomic.Value // the meter.Job of the last miss, for which read-ahead also counts
 
 	cachedSteps atomic.Int32 // see cachedStepsToRest
-	aheadMu     sync.Mutex
-	ahead       readcache.Readahead // guarded by aheadMu
+	awaited     atomic.Int64 // bytes of the reads that wait for the bucket
+	egress      atomic.Pointer[egress]
+	set         workingSet
+
+	hostMu   sync.Mutex // guards what the tier learns from hosts' reads
+	ahead    readcache.Readahead
+	credit   credit
+	recorder workingset.Recorder
 }
 
 // New returns the tier of a volume. The fetcher is that of the volume's bucket.
 func New(env *work.Env, host Host, h *home.Home, node *Node, fetcher *Fetcher) *Tier {
-	return &Tier{env: env, host: host, home: h, node: node, fetcher: fetcher, disk: node.disk.Volume(env.ID), admitting: make(chan struct{}, 1)}
+	return &Tier{
+		env: env, host: host, home: h, node: node, fetcher: fetcher, disk: node.disk.Volume(env.ID), admitting: make(chan struct{}, 1),
+		set: workingSet{reading: make(work.Turnstile, 1)},
+	}
 }
 
 // Isolate makes a new tier share no cached data and no fetches. The caller calls Drop at its end.
@@ -87,6 +99,7 @@ func (t *Tier) Reset(m *volumelog.Manifest) {
 		t.lineage.learn(m.Position.Epoch, m.Writer, 0)
 	}
 	t.Drop()
+	t.Rewarm()
 	t.Refill()
 }
 
@@ -95,6 +108,7 @@ func (t *Tier) Reset(m *volumelog.Manifest) {
 func (t *Tier) RolledBack(m *volumelog.Manifest) {
 	t.lineage.learn(m.Position.Epoch, m.Writer, m.LSN)
 	t.node.pool.Save()
+	t.Rewarm()
 	t.Refill()
 }
 
@@ -157,9 +171,13 @@ func (t *Tier) Status() Status {
 }
 
 // LookupClean returns the extents of the home map in a range that no dirty write covers.
-func (t *Tier) LookupClean(start, sectors uint64) (list []extent.Extent, err error) {
+func (t *Tier) LookupClean(start, sectors uint64) ([]extent.Extent, error) {
+	return t.lookupClean(start, sectors, t.home.Lookup)
+}
+
+func (t *Tier) lookupClean(start, sectors uint64, lookup func(uint64, uint64, []extent.Extent) ([]extent.Extent, error)) (list []extent.Extent, err error) {
 	for _, x := range append(t.host.Dirty(start, sectors, nil), extent.Extent{Start: start + sectors}) {
-		if list, err = t.home.Lookup(start, x.Start-start, list); err != nil {
+		if list, err = lookup(start, x.Start-start, list); err != nil {
 			return nil, err
 		}
 		start = x.End()

@@ -2,128 +2,181 @@ package tier
 
 import (
 	"context"
-	"slices"
+	"sync/atomic"
+	"time"
 
-	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/work"
-	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/cache/internal/workingset"
+	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/meter"
 )
 
-// A replica caches what is written from its own journal. What is only read on the owner, it learns
-// from the owner's HotLines and fetches with Warm.
+// A replica caches what is written from its own journal. A node that may take the volume over also
+// loads its working set.
 
-// warmBytes is the most that one call of Warm fetches.
-const warmBytes = 256 << 20
-
-// HotBytes returns the space of the volume's hot and warm data, including what a clone shares.
-func (t *Tier) HotBytes() int64 {
-	n := t.disk.HotBytes() + t.node.pool.HotBytes(t.env.ID)
-	if shared := t.sharedDisk(); shared != t.disk {
-		n += shared.HotBytes()
-	}
-	return n
-}
-
-// SetOwned ranks the volume's cached data: that of a replica is evicted before any hot data of owned
-// volumes. Inherited data keeps its rank, because an owned clone may share it.
-func (t *Tier) SetOwned(owned bool) {
-	switch wasOwned := !t.demoted.Swap(!owned); {
-	case owned && !wasOwned:
-		t.disk.Promote()
-	case !owned && wasOwned:
-		t.disk.Demote()
-	}
-}
-
-// ExpireWarm gives up the warm lines that Warm has not named since the last call, if room for warming
-// is short. It reports whether there were any.
-func (t *Tier) ExpireWarm() bool {
-	before := t.disk.HotBytes()
-	if before == 0 || t.node.warmRoom() >= warmBytes {
-		return false
-	}
-	t.disk.Sweep()
-	return t.disk.HotBytes() < before
-}
-
-// The hot lines in the pool follow those on the disk, whose cursors are all below poolCursor.
 const (
-	poolCursor   = 3 << 30
-	hotPageLines = 1 << 16
+	// warmBytes of downloads end a call of Warm or WarmSet.
+	warmBytes = 256 << 20
+
+	// A working set that keeps changing would have every miss downloaded twice. So after its first pass,
+	// a replica downloads its size once in allowancePeriod, and dailyAllowance more.
+	allowancePeriod = 60 * 24 * time.Hour
+	dailyAllowance  = 128 << 20
+
+	// lateSet is how long an announced list counts as being on its way to a mirror.
+	lateSet = time.Minute
 )
 
-// HotLines returns a page of the lines that are hot on the owner, and the cursor for the next page.
-func (t *Tier) HotLines(cursor uint32) (lines []uint32, next uint32) {
-	if t.env.Serving() != nil {
-		return nil, 0
+// replicaSet is the state of WarmSet.
+type replicaSet struct {
+	stored atomic.Pointer[storedSet] // nil unless the node is meant to take over
+	stale  atomic.Bool               // data may have left the cache since the pass began
+	late   atomic.Bool
+
+	mu          fair.Mutex // guards what follows
+	announced   uint64
+	announcedAt time.Time
+	readAt      time.Time // when to look for the announced list; zero once it is found
+	pass        setPass
+	repeatAt    time.Time // of a pass that has left hot lines out
+	allowance   allowance
+}
+
+// allowance limits a replica's paid downloads.
+type allowance struct {
+	used int64
+	at   time.Time // of used; zero until the first pass is done
+}
+
+// left returns the bytes for a section of a list of the given size. Recent lines change most, and
+// leave enough for the others to change completely.
+func (a *allowance) left(size int64, section int) int64 {
+	if a.at.IsZero() {
+		return unlimited
 	}
-	if cursor < poolCursor {
-		lines, next = t.disk.HotLines(cursor)
-		if shared := t.sharedDisk(); shared != t.disk {
-			inherited, more := shared.HotLines(cursor)
-			lines, next = append(lines, inherited...), max(next, more)
+	hourly := float64(size)/allowancePeriod.Hours() + dailyAllowance/24.0
+	a.used, a.at = max(a.used-int64(hourly*time.Since(a.at).Hours()), 0), time.Now()
+	if section == recentLines {
+		return warmBytes - a.used
+	}
+	return warmBytes + size - a.used
+}
+
+// WarmSet keeps a revision of the working set cached on a replica, and reports whether another call
+// would fetch more. It does no I/O while nothing changes. A standby site has no journal, and must fetch
+// every overwritten line, so its allowance covers only the recent lines.
+func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err error) {
+	if !t.env.In(work.Standby) || !t.node.disk.Up() || revision == 0 {
+		return false, nil
+	}
+	t.SetOwned(false)
+	ctx = meter.WithDefaultJob(ctx, meter.Warm)
+	r := &t.set.replica
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.allowance.at.IsZero() {
+		ctx = meter.WithOnce(ctx)
+	}
+	set, err := t.followSet(ctx, revision)
+	if err != nil {
+		return false, err
+	}
+	if r.pass.done() {
+		if repeat := r.pass.lacksHot && time.Now().After(r.repeatAt); !r.stale.Swap(false) && !repeat {
+			return false, nil
 		}
+		t.Settle(ctx) // overwritten lines must count as missing
+		r.pass = t.newPass(set.List)
 	}
-	if next == 0 {
-		lines, next = fillHotPage(lines, t.node.pool.HotLines(t.env.ID), cursor)
+	for total := int64(0); !r.pass.done(); {
+		if total >= warmBytes {
+			return true, nil
+		}
+		fetched, err := t.warmStep(ctx, set)
+		if err != nil {
+			return false, err
+		}
+		total += fetched
 	}
-	slices.Sort(lines)
-	return slices.Compact(lines), next
+	if r.allowance.at.IsZero() {
+		r.allowance = allowance{at: time.Now()}
+	}
+	r.repeatAt = time.Now().Add(30*time.Second + time.Duration(set.Hot.Len())*time.Millisecond)
+	t.set.onceBytes.Store(int64(set.OnceLines()) * lineBytes)
+	if t.ExpireWarm() && r.pass.lacksHot {
+		r.stale.Store(true)
+	}
+	return r.stale.Load(), nil
 }
 
-// fillHotPage appends as many of the pool's hot lines as fit, and returns the cursor of the rest.
-func fillHotPage(page, inPool []uint32, cursor uint32) (lines []uint32, next uint32) {
-	slices.Sort(inPool)
-	from := min(int(max(cursor, poolCursor)-poolCursor), len(inPool))
-	to := min(from+max(hotPageLines-len(page), 0), len(inPool))
-	if to < len(inPool) {
-		next = poolCursor + uint32(to)
+// warmStep is step within the allowance.
+func (t *Tier) warmStep(ctx context.Context, set *storedSet) (fetched int64, err error) {
+	r := &t.set.replica
+	section := r.pass.section()
+	if metered := t.env.Replicated || section == recentLines; !metered || t.freeDownloads() {
+		return t.step(ctx, &r.pass, unlimited)
 	}
-	return append(page, inPool[from:to]...), next
+	fetched, err = t.step(ctx, &r.pass, r.allowance.left(set.Bytes(), section))
+	r.allowance.used += fetched
+	return fetched, err
 }
 
-// Warm keeps lines cached on a replica, and fetches some of the missing ones into space that no hot
-// or warm line uses. It reports whether another call could fetch more.
+// followSet returns the newest list that the replica has found. It looks for a missing revision at
+// growing intervals.
+func (t *Tier) followSet(ctx context.Context, revision uint64) (*storedSet, error) {
+	r, now := &t.set.replica, time.Now()
+	old := r.stored.Load()
+	if revision != r.announced || old == nil {
+		r.announced, r.announcedAt, r.readAt = revision, now, now
+	}
+	waited := now.Sub(r.announcedAt)
+	defer func() { r.late.Store(!r.readAt.IsZero() && waited < lateSet) }()
+	if r.readAt.IsZero() || now.Before(r.readAt) {
+		return old, nil
+	}
+	set, err := t.readSet(ctx, t.ownStore())
+	if err != nil {
+		return nil, err
+	}
+	if r.readAt = now.Add(min(waited/2, saveDelay)); set.revision >= revision {
+		r.readAt = time.Time{}
+	}
+	r.stored.Store(&set)
+	r.stale.Store(true)
+	return &set, nil
+}
+
+// WarmStatus returns the size of the list that WarmSet keeps, and whether a newer one is expected soon.
+func (t *Tier) WarmStatus() (bytes int64, late bool) {
+	if s := t.set.replica.stored.Load(); s != nil {
+		bytes = s.Bytes()
+	}
+	return bytes, t.set.replica.late.Load()
+}
+
+// Rewarm reports that data of the working set may have left the cache.
+func (t *Tier) Rewarm() { t.set.replica.stale.Store(true) }
+
+// ForgetSet ends the calls of WarmSet.
+func (t *Tier) ForgetSet() {
+	t.set.replica.stored.Store(nil)
+	t.set.onceBytes.Store(0)
+}
+
+// Warm is WarmSet for hot lines that an owner below setLevel has sent.
 func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	if !t.env.In(work.Standby) || !t.node.disk.Up() {
 		return false, nil
 	}
-	if t.SetOwned(false); len(lines) == 0 {
-		return false, nil
-	}
-	for _, line := range lines {
-		start := uint64(line) * readcache.LineSectors
-		t.disk.KeepWarm(start, readcache.LineSectors)
-		if shared := t.sharedDisk(); shared != t.disk {
-			shared.KeepWarm(start, readcache.LineSectors)
-		}
-	}
-	budget, room := warmBytes/lineBytes, t.node.warmRoom()/lineBytes
-	var missing, local []extent.Extent
-	for _, line := range lines {
-		start := uint64(line) * readcache.LineSectors
-		if budget == 0 || start*work.SectorBytes >= uint64(t.env.Size.Load()) || t.disk.Contains(start, readcache.LineSectors) {
-			continue
-		}
-		needsSlot := !t.disk.HasLine(start)
-		if needsSlot && room == 0 {
-			continue
-		}
-		list, err := t.LookupClean(start, readcache.LineSectors)
+	t.SetOwned(false)
+	ctx = meter.WithDefaultJob(ctx, meter.Warm)
+	budget := int64(warmBytes)
+	for p := t.newPass(workingset.List{Hot: workingset.RunsOf(lines)}); !p.done(); {
+		fetched, err := t.step(ctx, &p, budget)
 		if err != nil {
 			return false, err
 		}
-		before := len(local)
-		local = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, local)
-		if parts := t.uncached(list); len(parts) > 0 || len(local) > before {
-			missing = append(missing, parts...)
-			if budget--; needsSlot {
-				room--
-			}
-		}
+		budget -= fetched
 	}
-	t.move(ctx, local, readcache.Warmed)
-	err = t.load(ctx, missing, warming).wait(ctx)
-	t.Settle(ctx) // the next call must see how much room is left
-	return err == nil && budget == 0, err
+	return budget <= 0, nil
 }

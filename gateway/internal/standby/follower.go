@@ -268,7 +268,7 @@ func (s *session) noteWrites(before map[string]*received[feed]) {
 			continue
 		}
 		for id, p := range r.record.Volumes {
-			if p.DirtyBytes > 0 || was != nil && p != was.record.Volumes[id] {
+			if p.DirtyBytes > 0 || was != nil && p.writes() != was.record.Volumes[id].writes() {
 				s.busy = r.at
 			}
 		}

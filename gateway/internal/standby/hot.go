@@ -8,11 +8,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
 )
 
-// hotScanner keeps the hot sets of the volumes that a node serves. A scan walks the read cache's
-// whole index, so it is repeated only for a volume that has been read since.
+// hotScanner keeps the hot sets of the volumes that a node serves, below format level 7. A scan walks
+// the read cache's whole index, so it is repeated only for a volume that has been read since.
 type hotScanner struct {
 	mu   sync.Mutex
 	next time.Time
@@ -28,6 +29,9 @@ func (h *hotScanner) expire() {
 }
 
 func (h *hotScanner) scan(state *catalog.State, source Source) hotSets {
+	if state.Level >= meta.LevelFormat7 {
+		return nil
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	began := time.Now()

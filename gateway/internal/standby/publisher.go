@@ -365,6 +365,7 @@ func (p *Publisher) report(state *catalog.State, d Destination) map[uuid.UUID]pr
 		}
 		s := v.Status()
 		x := progress{Epoch: s.Epoch, Generation: s.Generation, Stored: uint64(s.Watermarks.Object.LSN), DirtyBytes: s.DirtyBytes}
+		x.WorkingSet = v.WorkingSetRevision()
 		if s.DirtyBytes > 0 && !s.OldestDirty.IsZero() {
 			x.Lag = time.Since(s.OldestDirty)
 		}

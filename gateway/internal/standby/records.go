@@ -148,6 +148,13 @@ type progress struct {
 	Lag        time.Duration `json:"lag_ns,omitempty"`      // the age of the oldest write that it lacks
 	DirtyBytes int64         `json:"dirty_bytes,omitempty"` // not in any bucket
 	Trouble    string        `json:"trouble,omitempty"`     // why a mirror's copy cannot be followed
+	WorkingSet uint64        `json:"working_set,omitempty"` // its revision, from format level 7
+}
+
+// writes returns p without what reads change.
+func (p progress) writes() progress {
+	p.WorkingSet = 0
+	return p
 }
 
 const troubleDiverged = "the mirror holds another history of the volume than the active site"

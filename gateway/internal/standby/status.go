@@ -112,6 +112,12 @@ func (v *volume) describe(node string) api.StandbyVolume {
 	}
 	if v.follower != nil {
 		s := v.follower.Status()
+		if v.news.WorkingSet != 0 {
+			out.HotBytes = s.WorkingSetBytes
+		}
+		if s.WorkingSetLate && out.State == "current" {
+			out.State = "warming"
+		}
 		if out.LSN, out.CachedBytes = uint64(s.LSN), s.CachedBytes; s.LSN > 0 {
 			out.LastWrite = new(s.Time.UTC())
 		}

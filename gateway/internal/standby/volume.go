@@ -23,7 +23,7 @@ const warmEvery = 10 * time.Second
 type news struct {
 	progress
 	at  time.Time // zero if there is no report
-	hot runs
+	hot runs      // from a site below format level 7
 }
 
 // differs reports whether the log has to be read again.
@@ -104,8 +104,10 @@ func (v *volume) hear(name string, n news) (changed bool) {
 		v.behind = cmp.Or(v.behind, time.Now())
 		wake(v.logged)
 	}
-	if !slices.Equal(n.hot, was.hot) {
+	if n.WorkingSet != was.WorkingSet || !slices.Equal(n.hot, was.hot) {
 		v.chill()
+	} else if n.WorkingSet != 0 {
+		wake(v.heard) // the list may have reached a mirror by now, or the cache may have more room
 	}
 	return n.progress != was.progress
 }
@@ -151,7 +153,7 @@ func (v *volume) catchUp(ctx context.Context) error {
 
 // chill asks for the cache to be warmed, once the map is loaded. The caller holds the session's mu.
 func (v *volume) chill() {
-	if v.follower != nil && len(v.news.hot) > 0 {
+	if listed := v.news.WorkingSet != 0 || len(v.news.hot) > 0; listed && v.follower != nil {
 		v.cold++
 		wake(v.heard)
 	}
@@ -165,10 +167,12 @@ func (v *volume) warm(ctx context.Context) error {
 			return err
 		}
 		s.mu.Lock()
-		f, hot, cold := v.follower, v.news.hot, v.cold
+		f, news, cold := v.follower, v.news, v.cold
 		s.mu.Unlock()
-		if more = false; f != nil {
-			more, err = f.Warm(ctx, hot.lines())
+		if more = false; f != nil && news.WorkingSet != 0 {
+			more, err = f.WarmWorkingSet(ctx, news.WorkingSet)
+		} else if f != nil {
+			more, err = f.Warm(ctx, news.hot.lines())
 		}
 		release()
 		s.mu.Lock()

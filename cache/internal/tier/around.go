@@ -1,0 +1,110 @@
+package tier
+
+import (
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// aroundBytes is the usual size of the aligned region that is fetched around a miss. File systems keep
+	// the files of a directory close together, but programs read them in any order.
+	aroundBytes = 1 << 20
+	// A slow link reduces the region. A miss below minAround, with ampleCredit, may enlarge it.
+	minAround, maxAround = aroundBytes / 4, aroundBytes * 2
+	ampleCredit          = maxCredit * 3 / 4
+	// maxScatteredFrames limits the frames of a region that hold little of its data. Each needs a GET.
+	maxScatteredFrames = 8
+)
+
+// around returns guesses to fetch together with the missing parts of a read, and pays for them.
+func (t *Tier) around(missing []want) (guesses []want) {
+	first, last := &missing[0].part, &missing[len(missing)-1].part
+	size := t.fetcher.aroundLimit()
+	if size == 0 || !t.node.disk.Up() || t.node.diskRefused.Load() || t.Isolated() {
+		return nil
+	}
+	available := t.creditAt(int64(first.Start) * work.SectorBytes)
+	if available < aroundBytes {
+		return nil
+	} else if available < ampleCredit || (last.End()-first.Start)*work.SectorBytes >= minAround {
+		size = min(size, aroundBytes)
+	}
+	const line = readcache.LineSectors
+	region := uint64(size) / work.SectorBytes
+	roundUp := func(sector, unit uint64) uint64 {
+		return min((sector+unit-1)/unit*unit, uint64(t.env.Size.Load())/work.SectorBytes)
+	}
+	from, to := first.Start/line*line, roundUp(last.End(), line)
+	before, _ := t.lookupClean(from/region*region, from%region, t.home.LookupLocal) // after an error, it guesses less
+	after, _ := t.lookupClean(to, roundUp(to, region)-to, t.home.LookupLocal)
+	parts, frames := t.worthFetching(slices.Concat(before, after))
+	t.spend(int64(frames) * volumelog.FramePayload)
+	for _, x := range parts {
+		guesses = append(guesses, want{part: x, guess: true})
+	}
+	return guesses
+}
+
+// worthFetching returns the parts of list that are neither cached nor being fetched, and counts their
+// frames. Where overwrites have scattered the data, it returns only those of the well-filled frames.
+func (t *Tier) worthFetching(list []extent.Extent) (parts []extent.Extent, frames int) {
+	payload := map[volumelog.Location]int{}
+	for x := range partsOf(list...) {
+		if frame := home.FrameOf(&x); x.Kind == extent.Data && !t.isIndexed(x) && !t.isWithAncestor(x) && !t.fetcher.has(t, frame) {
+			parts = append(parts, x)
+			payload[frame] += home.PayloadOf(&x)
+		}
+	}
+	const wellFilled = volumelog.FramePayload / 2
+	for _, bytes := range payload {
+		if bytes >= wellFilled {
+			frames++
+		}
+	}
+	if len(payload)-frames <= maxScatteredFrames {
+		return parts, len(payload)
+	}
+	return slices.DeleteFunc(parts, func(x extent.Extent) bool { return payload[home.FrameOf(&x)] < wellFilled }), frames
+}
+
+// isWithAncestor reports whether fromAncestors will probably find a part. It does no I/O.
+func (t *Tier) isWithAncestor(x extent.Extent) bool {
+	return t.image().holds(&x) && slices.ContainsFunc(*t.images.Load(), func(s sharedImage) bool {
+		ancestor := t.host.Relative(s.volume)
+		return s.holds(&x) && ancestor != nil && ancestor.isIndexed(x)
+	})
+}
+
+// aroundLimit returns the largest region that would delay no read much, or 0.
+func (f *Fetcher) aroundLimit() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.waiting[0] > 0 || f.buffers[0] >= f.memory/6 || f.failures > 0 {
+		return 0
+	}
+	return max(f.timing.around, minAround)
+}
+
+// adaptAround sizes the region so that its transfer adds at most a round trip and 60 ms to a miss.
+func (t *fetchTiming) adaptAround(bytes int64, took time.Duration) {
+	if bytes <= minAround {
+		t.fastest += t.fastest / 16 // the route may have changed
+	}
+	if t.fastest == 0 || took < t.fastest {
+		t.fastest = took
+	}
+	region, transfer, limit := max(t.around, minAround), took-t.fastest, t.fastest+60*time.Millisecond
+	switch {
+	case bytes < region/4 || bytes > 2*region:
+	case transfer > limit:
+		t.around = region / 2
+	case transfer <= limit/2:
+		t.around = min(2*region, maxAround)
+	}
+}

@@ -1,0 +1,236 @@
+package tier
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/internal/workingset"
+	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/objectstore/backoff"
+)
+
+// stepLines are looked up and requested together.
+const stepLines = 128 << 20 / lineBytes
+
+// The sections of a list, in order of rank.
+const (
+	startLines = iota
+	hotLines
+	recentLines
+	sections
+)
+
+// setPass is one pass through a list, which fetches what is missing and fits. The zero value is done.
+type setPass struct {
+	left     [sections]workingset.Runs
+	onceRoom int64 // bytes for starts and recent lines
+	lacksHot bool  // hot lines were left out
+}
+
+// newPass lets the lines that are not hot fill the free space, or the volume's share of a full cache.
+func (t *Tier) newPass(l workingset.List) setPass {
+	usage := t.node.Usage()
+	_, share := t.disk.ColdShare()
+	return setPass{
+		left:     [sections]workingset.Runs{workingset.RunsOf(slices.Concat(l.Starts...)), l.Hot, workingset.RunsOf(l.Recent)},
+		onceRoom: max(share, usage.Capacity-usage.Used),
+	}
+}
+
+// section returns the section of the next step, or -1.
+func (p *setPass) section() int {
+	return slices.IndexFunc(p.left[:], func(r workingset.Runs) bool { return r.Len() > 0 })
+}
+
+func (p *setPass) done() bool { return p.section() < 0 }
+
+// step loads the next lines of a pass, of which it fetches at most budget bytes, and returns the size of
+// its downloads. After an error, the next call repeats the step. Unreadable data is left out.
+func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int64, err error) {
+	if !t.node.disk.Up() {
+		*p = setPass{}
+		return 0, nil
+	}
+	section, pri, room := p.section(), listed, p.onceRoom
+	lines, rest := p.left[section].Cut(stepLines)
+	if section == hotLines {
+		pri, room = t.rankHot(lines)
+	}
+	plan, err := t.planLines(ctx, lines, pri == warming, room, budget)
+	if err != nil {
+		return 0, err
+	}
+	t.move(ctx, plan.pooled, readcache.Warmed)
+	req := t.load(ctx, plan.missing, pri)
+	if err = req.wait(ctx); err != nil && !home.IsUnreadable(err) {
+		return 0, err
+	}
+	t.Settle(ctx) // the next step must see how much room is left
+	if p.left[section] = rest; section == hotLines {
+		p.lacksHot = p.lacksHot || plan.partial
+	} else {
+		p.onceRoom -= plan.space
+	}
+	return req.bytes, nil
+}
+
+// rankHot gives the cached lines of a list their rank, and returns the priority and the room for the
+// others. An owner's hot lines displace warm ones. A replica's displace neither kind.
+func (t *Tier) rankHot(lines []uint32) (priority, int64) {
+	owned, rank := t.env.Serving() == nil, (*readcache.DiskVolume).KeepWarm
+	if owned {
+		rank = (*readcache.DiskVolume).Protect
+	}
+	for _, disk := range slices.Compact([]*readcache.DiskVolume{t.disk, t.sharedDisk()}) {
+		for _, line := range lines {
+			rank(disk, uint64(line)*readcache.LineSectors, readcache.LineSectors)
+		}
+	}
+	if owned {
+		return bulk, t.node.disk.PinLimit() - t.node.Usage().Hot
+	}
+	return warming, t.node.warmRoom()
+}
+
+// linePlan says how to get lines onto the disk.
+type linePlan struct {
+	missing, pooled []extent.Extent
+	space           int64 // bytes of new slots
+	partial         bool  // lines were left out
+}
+
+// planLines looks up the lines that the disk lacks, as far as room and budget allow.
+func (t *Tier) planLines(ctx context.Context, lines []uint32, fromPool bool, room, budget int64) (plan linePlan, _ error) {
+	timeout := work.Timeout{Parent: ctx, Limit: t.env.CommandWait}
+	defer timeout.Stop()
+	size, shared := uint64(t.env.Size.Load())/work.SectorBytes, t.sharedDisk()
+	for _, line := range lines {
+		start := uint64(line) * readcache.LineSectors
+		if start >= size || t.disk.Contains(start, readcache.LineSectors) {
+			continue
+		}
+		space := plan.space
+		if !t.disk.HasLine(start) && !shared.HasLine(start) {
+			space += lineBytes
+		}
+		if space > max(room, 0) || budget <= 0 {
+			plan.partial = true
+			continue
+		}
+		var list []extent.Extent
+		if err := t.host.WithCompleteMap(&timeout, func() (err error) {
+			list, err = t.LookupClean(start, readcache.LineSectors)
+			return err
+		}); err != nil {
+			return plan, err
+		}
+		pooled := len(plan.pooled)
+		if fromPool {
+			plan.pooled = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, plan.pooled)
+		}
+		if parts := t.uncached(list); len(parts) > 0 || len(plan.pooled) > pooled {
+			plan.missing, plan.space, budget = append(plan.missing, parts...), space, budget-bytesIn(parts)
+		}
+	}
+	return plan, ctx.Err()
+}
+
+const unlimited = stepLines * lineBytes
+
+// finish runs the rest of a pass. A bucket's volumes take turns, because each step measures the room anew.
+func (t *Tier) finish(ctx context.Context, p *setPass) (err error) {
+	for !p.done() && err == nil {
+		err = t.fetcher.loads.Do(ctx, func() error {
+			_, err := t.step(ctx, p, unlimited)
+			return err
+		})
+	}
+	return err
+}
+
+// loadStart loads a start that a host is repeating. The host would fetch all of it anyway, so it may
+// take more than an equal share of the cache, and does not wait for other volumes' lists.
+func (t *Tier) loadStart(lines []uint32) {
+	ctx, p := meter.WithJob(t.env.Ctx, meter.Read), t.newPass(workingset.List{Starts: [][]uint32{lines}})
+	cold, _ := t.disk.ColdShare()
+	p.onceRoom = max(p.onceRoom, cold/2)
+	for err := error(nil); err == nil && !p.done(); { // after an error, the host's reads fetch the rest
+		_, err = t.step(ctx, &p, unlimited)
+	}
+}
+
+// loadSet loads the owner's working set in place of a whole volume, and reports whether there is one.
+func (t *Tier) loadSet(ctx context.Context) (found bool, err error) {
+	var stored storedSet
+	if t.storesSets() && t.env.Serving() == nil {
+		if stored, err = t.adoptSet(ctx); err != nil {
+			return false, err
+		}
+	}
+	l := t.recorded()
+	l.Hot = stored.Hot
+	p := t.newPass(l)
+	return l.Bytes() > 0, t.finish(ctx, &p)
+}
+
+// originPause is the least time between two searches of a clone for the starts of its siblings.
+const originPause = time.Hour
+
+// loadJob loads the working set at the beginning of an ownership term.
+type loadJob struct {
+	t         *Tier
+	pass      *setPass // nil until the list is read
+	retry     backoff.Backoff
+	notBefore time.Time
+}
+
+func newLoadJob(t *Tier) *loadJob {
+	return &loadJob{t: t, retry: backoff.New(work.RetryFirst, time.Minute), notBefore: time.Now()}
+}
+
+// Next implements work.Job.
+func (j *loadJob) Next(time.Time) time.Time {
+	t := j.t
+	if hasWork := t.set.loading.Load() || t.set.wantsOrigin.Load(); hasWork && t.storesSets() && t.env.Stopped() == nil {
+		return j.notBefore
+	}
+	return time.Time{}
+}
+
+// Run implements work.Job.
+func (j *loadJob) Run(ctx context.Context) {
+	t := j.t
+	ctx = meter.WithOnce(meter.WithJob(ctx, meter.Warm))
+	if !t.set.loading.Load() { // a sibling may have booted since the clone was made
+		if starts, _ := t.originStarts(ctx); len(starts) > 0 {
+			t.adopt(workingset.List{Starts: starts})
+		}
+		j.notBefore = time.Now().Add(originPause)
+	} else if err := j.load(ctx); err != nil {
+		t.env.Log.Debug("working set not loaded", "err", err)
+		j.notBefore = time.Now().Add(j.retry.Next())
+		return
+	}
+	t.set.loading.Store(false)
+	t.set.wantsOrigin.Store(false)
+}
+
+func (j *loadJob) load(ctx context.Context) error {
+	t := j.t
+	if err := t.env.Serving(); err != nil {
+		return err
+	}
+	stored, err := t.adoptSet(ctx)
+	if err != nil {
+		return err
+	}
+	if j.pass == nil {
+		j.pass = new(t.newPass(stored.List))
+	}
+	return t.finish(ctx, j.pass)
+}
