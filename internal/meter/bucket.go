@@ -80,7 +80,8 @@ func Note(ctx context.Context, b objectstore.Bucket, key string, c Counts) {
 // VolumeOf returns the volume under whose prefix a key lies, or uuid.Nil.
 func VolumeOf(key string) uuid.UUID {
 	const length = 36
-	if rest, found := strings.CutPrefix(key, "volumes/"); found && len(rest) >= length {
+	top, rest, _ := strings.Cut(key, "/")
+	if byVolume := top == "volumes" || top == "working-sets"; byVolume && len(rest) >= length {
 		if id, err := uuid.Parse(rest[:length]); err == nil {
 			return id
 		}

@@ -185,3 +185,12 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestVolumeOf(t *testing.T) {
+	id := uuid.New()
+	for top, want := range map[string]uuid.UUID{"volumes/": id, "working-sets/": id, "purged/": uuid.Nil} {
+		if got := VolumeOf(top + id.String() + "/x"); got != want {
+			t.Errorf("a key under %s belongs to %v, want %v", top, got, want)
+		}
+	}
+}

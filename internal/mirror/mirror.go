@@ -131,6 +131,7 @@ type Mirror struct {
 	orphans    map[uuid.UUID]bool // deleted volumes to be copied
 	unrecorded []*deletion
 	ledger     ledger
+	lists      workingSets
 	active     bool     // the duty is not Inactive
 	rule       string   // the lifecycle rule that endangers the mirror's objects
 	withheld   []string // a line for each purge that was not passed on

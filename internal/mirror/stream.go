@@ -344,6 +344,12 @@ func (s *stream) sync(ctx context.Context) error {
 		s.queue, s.m.queued = append(found, s.queue...), s.m.queued+len(found)
 		s.advanceLocked()
 	})
+	if err == nil {
+		s.m.noteWorkingSets(s.id)
+		if parent, needed := got.Snapshots.Origin(); needed { // it may have no owner
+			s.m.noteWorkingSets(parent.Volume)
+		}
+	}
 	return err
 }
 

@@ -27,6 +27,9 @@ type tap struct {
 }
 
 func (t *tap) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if id := volumelog.WorkingSetOf(key); id != uuid.Nil {
+		defer t.set.noteWorkingSets(t.URL(), id) // a put that fails may have stored it too
+	}
 	k := volumelog.ParseKey(key)
 	if k == (volumelog.Key{}) {
 		return t.Bucket.PutIfAbsent(ctx, key, body)

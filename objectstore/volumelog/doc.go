@@ -21,6 +21,7 @@
 //	volumes/<uuid>/deleted/<epoch>/0                          the Deletion; counts if that owner is the last
 //	volumes/<uuid>/announced/<epoch>/<seq>                    in a copy: an update may have sent this checkpoint
 //	volumes/<uuid>/tombstone                                  the volume was purged
+//	working-sets/<uuid>/<snapshot>/<inverted revision>        what hosts read; the first one counts
 //	purged/<node>/<time>-<uuid>                               its tombstones may expire; see PurgeNote
 //	site/<name>/<term>/<revision>                             a record for a standby site; see SiteKey
 //
@@ -261,6 +262,19 @@
 // header has the tag as its seq, and the original's seq as its LSN. The tag has bit 63 set. The second
 // position in the key is that of the older retained checkpoint from which it was planned.
 //
+// # Working set
+//
+// <snapshot> is the nil UUID for the volume's own list. The key has the revision with all bits
+// inverted, as 16 hex digits.
+//
+//	  0  20  as usual, with the magic "ISERGWKS" and version 3
+//	 20  16  volume UUID
+//	 36  16  snapshot UUID
+//	 52   8  revision
+//	 60  32  salt, then zeros
+//	416      the payload, up to 2 MiB; if that volume is encrypted, sealed with AES-256-GCM and a
+//	         nonce of zeros
+//
 // # Encryption keys
 //
 // A key record is laid out like the settings, with the magic "ISERGKEY", version 3, and up to 1 MiB.
@@ -274,4 +288,5 @@
 //	data key    none          "isergate metadata"                      signs headers and manifests
 //	data key    none          "isergate content"                       keys the plaintext checksum
 //	data key    the object's  "isergate object " + UUID + epoch + seq  encrypts its frames
+//	data key    bytes 20..415 "isergate working set"                   seals a working set
 package volumelog

@@ -27,8 +27,8 @@ const (
 )
 
 // Copier copies the volumes of one bucket to another, once. It needs no keys, never changes From, and
-// never replaces or deletes an object of a volume in To, other than its own temporary fences. A
-// volume that To held in full stays restorable there throughout.
+// never replaces or deletes an object of a volume in To, other than its own temporary fences and
+// older working sets. A volume that To held in full stays restorable there throughout.
 type Copier struct {
 	From, To objectstore.Bucket
 	// Recheck compares the content of objects that To already has, not only their size.
@@ -135,7 +135,14 @@ func (m *Copier) RunOn(ctx context.Context, ids ...uuid.UUID) (done []Mirrored, 
 			return nil, err
 		}
 		// Only now, because a clone needs its ancestors.
-		if err := inParallel(ctx, len(planned), func(ctx context.Context, i int) error { return m.finish(ctx, plans[planned[i]]) }); err != nil {
+		if err := inParallel(ctx, len(planned), func(ctx context.Context, i int) error {
+			p := plans[planned[i]]
+			err := m.finish(ctx, p)
+			if err == nil && p.Err == nil {
+				m.copyWorkingSets(ctx, p.ID)
+			}
+			return err
+		}); err != nil {
 			return nil, err
 		}
 		ids = nil

@@ -178,6 +178,7 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 		return 0, err
 	}
 	pinned := map[string]bool{}
+	var snapshots []uuid.UUID
 	var upTo Position // of the newest unreadable snapshot, whose clone may need any earlier object
 	for _, p := range held {
 		key := SnapshotKey(t.Volume, p.Snapshot)
@@ -187,6 +188,7 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 		var usage map[Position]uint64
 		m, err := readManifestAt(ctx, b, key, nil)
 		if err == nil {
+			snapshots = append(snapshots, m.Snapshot)
 			usage, err = ReadUsage(ctx, b, m)
 		}
 		if unreadable(err) {
@@ -204,6 +206,7 @@ func sweepOne(ctx context.Context, b objectstore.Bucket, t *tombstone) (int, err
 			pinned[LogKey(t.Volume, object)] = true
 		}
 	}
+	purgeWorkingSets(ctx, b, t.Volume, snapshots...)
 	return deleteObjects(ctx, b, t.Volume, func(ctx context.Context, o objectstore.Info) (bool, error) {
 		stored := StoredObject{Info: o}
 		if stored.Role, stored.Position = roleOf(t.Volume, o.Key); pinned[o.Key] || stored.mayBelongTo(upTo) ||

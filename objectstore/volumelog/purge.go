@@ -286,6 +286,7 @@ func isPermanent(ctx context.Context, b objectstore.Bucket, id uuid.UUID, info o
 //
 // Deprecated: Purge cannot tell whether another site has restored the volume. Use PurgeOwned.
 func Purge(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (int, error) {
+	purgeWorkingSets(ctx, steady(b), id)
 	return deleteObjects(ctx, steady(b), id, func(context.Context, objectstore.Info) (bool, error) { return false, nil })
 }
 

@@ -160,6 +160,7 @@ func (e Expiry) expire(ctx context.Context, buckets []expiryBucket, key string, 
 		}
 	}
 	for i, b := range slices.Backward(buckets) {
+		purgeWorkingSets(ctx, b, id) // one may have arrived after the purge
 		if len(keys[i]) == 0 {
 			continue
 		}

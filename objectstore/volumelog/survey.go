@@ -366,6 +366,7 @@ func (c *Collector) Delete(ctx context.Context, s *Survey, due func(*StoredObjec
 			byRole[o.Role] = append(byRole[o.Role], o)
 		}
 	}
+	c.collectWorkingSets(ctx, s, byRole[RoleManifest])
 	var refused error
 	for _, objects := range byRole {
 		for batch := range slices.Chunk(objects, request.ListMax) {

@@ -45,6 +45,10 @@ type workingSetKey struct {
 // String inverts the revision, so that the first page of a listing has the newest one.
 func (k workingSetKey) String() string { return fmt.Sprintf("%s%016x", k.prefix(), ^k.revision) }
 
+func (k workingSetKey) sameList(other workingSetKey) bool {
+	return k.workingSetID == other.workingSetID
+}
+
 func parseWorkingSetKey(key string) (k workingSetKey, ok bool) {
 	parts := strings.Split(key, "/")
 	if len(parts) != 4 {
@@ -82,12 +86,25 @@ func workingSetKeys(page []objectstore.Info) (keys []workingSetKey) {
 	return keys
 }
 
-func deleteWorkingSets(ctx context.Context, b objectstore.Bucket, dead []workingSetKey) error {
-	var keys []string
-	for _, k := range dead {
-		keys = append(keys, k.String())
+// listWorkingSets returns the revisions of all lists of a volume. Those of one list are adjacent,
+// and in descending order.
+func listWorkingSets(ctx context.Context, b objectstore.Bucket, volume uuid.UUID) (keys []workingSetKey, err error) {
+	err = eachPage(ctx, steady(b), workingSetPrefix(volume), "", func(page []objectstore.Info) error {
+		keys = append(keys, workingSetKeys(page)...)
+		return nil
+	})
+	return keys, err
+}
+
+// WorkingSetOf returns the volume whose working sets a key or a prefix belongs to, or uuid.Nil.
+func WorkingSetOf(key string) uuid.UUID {
+	if rest, found := strings.CutPrefix(key, workingSetsPrefix); found {
+		name, _, _ := strings.Cut(rest, "/")
+		if id, err := uuid.Parse(name); err == nil {
+			return id
+		}
 	}
-	return deleteKeys(ctx, b, keys)
+	return uuid.Nil
 }
 
 // WorkingSetStore holds the list of the data that hosts read from a volume. It needs format level 7.
@@ -98,6 +115,9 @@ type WorkingSetStore struct {
 	// that snapshot of Volume share, which their owners write and read with the clone's Keys.
 	Volume, Snapshot uuid.UUID
 	Keys             *Keys
+	// Term, if set, is that of the volume's owner. Store then makes one more request for the volume's
+	// own list, and returns ErrFenced after a takeover or a purge.
+	Term Term
 }
 
 func (s WorkingSetStore) id() workingSetID { return workingSetID{s.Volume, s.Snapshot} }
@@ -148,6 +168,9 @@ func (s WorkingSetStore) Store(ctx context.Context, payload []byte) (revision ui
 	}
 	for range workingSetAttempts {
 		older, err := s.id().revisions(ctx, s.Bucket)
+		if err == nil && s.Snapshot == uuid.Nil {
+			err = s.Term.check(ctx, steady(s.Bucket), s.Volume)
+		}
 		if err != nil {
 			return 0, err
 		}
@@ -160,7 +183,7 @@ func (s WorkingSetStore) Store(ctx context.Context, payload []byte) (revision ui
 		} else if err != nil {
 			return 0, err
 		}
-		_ = deleteWorkingSets(ctx, s.Bucket, older)
+		deleteWorkingSets(ctx, s.Bucket, older)
 		return next.revision, nil
 	}
 	return 0, s.errContended()

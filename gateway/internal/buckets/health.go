@@ -1,6 +1,7 @@
 package buckets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/reserve"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // watched is a bucket that remembers whether it answers. It goes below the retries, so that
@@ -109,8 +111,11 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 }
 
 // note ignores a request that was canceled, as at a stop or a handover. Its error may be the
-// caller's cause, and not context.Canceled.
-func (w watched) note(ctx context.Context, op objectstore.Op, err error) error {
+// caller's cause, and not context.Canceled. It also ignores working sets, which are only hints.
+func (w watched) note(ctx context.Context, op objectstore.Op, key string, err error) error {
+	if volumelog.WorkingSetOf(key) != uuid.Nil {
+		return err
+	}
 	if err != nil && errors.Is(ctx.Err(), context.Canceled) {
 		return err
 	}
@@ -123,7 +128,7 @@ func (w watched) PutIfAbsent(ctx context.Context, key string, body []byte) error
 	if reserve.Usable(ctx) && (err == nil || errors.Is(err, objectstore.ErrFull)) {
 		return err // neither tells whether ordinary uploads have room
 	}
-	return w.note(ctx, objectstore.OpPut, err)
+	return w.note(ctx, objectstore.OpPut, key, err)
 }
 
 // Get implements objectstore.Bucket.
@@ -131,7 +136,7 @@ func (w watched) Get(ctx context.Context, key string, limit int64) ([]byte, erro
 	b, err := w.Bucket.Get(ctx, key, limit)
 	countRead(ctx, len(b))
 	w.health.archived.note(key, err)
-	return b, w.note(ctx, objectstore.OpGet, err)
+	return b, w.note(ctx, objectstore.OpGet, key, err)
 }
 
 // GetRange implements objectstore.Bucket.
@@ -139,24 +144,24 @@ func (w watched) GetRange(ctx context.Context, key string, off int64, into []byt
 	n, err := w.Bucket.GetRange(ctx, key, off, into)
 	countRead(ctx, n)
 	w.health.archived.note(key, err)
-	return n, w.note(ctx, objectstore.OpGet, err)
+	return n, w.note(ctx, objectstore.OpGet, key, err)
 }
 
 // Head implements objectstore.Bucket.
 func (w watched) Head(ctx context.Context, key string) (objectstore.Info, error) {
 	info, err := w.Bucket.Head(ctx, key)
-	return info, w.note(ctx, objectstore.OpGet, err)
+	return info, w.note(ctx, objectstore.OpGet, key, err)
 }
 
 // List implements objectstore.Bucket.
 func (w watched) List(ctx context.Context, prefix, startAfter string, max int) ([]objectstore.Info, error) {
 	page, err := w.Bucket.List(ctx, prefix, startAfter, max)
-	return page, w.note(ctx, objectstore.OpList, err)
+	return page, w.note(ctx, objectstore.OpList, prefix, err)
 }
 
 // Delete implements objectstore.Bucket.
 func (w watched) Delete(ctx context.Context, keys ...string) error {
-	return w.note(ctx, objectstore.OpDelete, w.Bucket.Delete(ctx, keys...))
+	return w.note(ctx, objectstore.OpDelete, cmp.Or(keys...), w.Bucket.Delete(ctx, keys...))
 }
 
 // An outage is announced when it has lasted for outageAfter, and its end when it is over for as long: a

@@ -40,7 +40,7 @@ func TestCanceledRequestIsNoOutage(t *testing.T) {
 	w, cause := watched{health: new(bucketHealth)}, errors.New("the volume was handed over")
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(cause)
-	if err := w.note(ctx, objectstore.OpGet, cause); err != cause || w.health.now() != nil {
+	if err := w.note(ctx, objectstore.OpGet, "key", cause); err != cause || w.health.now() != nil {
 		t.Errorf("%v, %+v", err, w.health.now())
 	}
 }

@@ -9,9 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // maxArchived bounds the archived objects that are remembered for a bucket.
@@ -28,6 +31,7 @@ func (a *archived) note(key string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	switch {
+	case volumelog.WorkingSetOf(key) != uuid.Nil: // only a hint
 	case err == nil, errors.Is(err, objectstore.ErrNotFound):
 		delete(a.keys, key)
 	case errors.Is(err, objectstore.ErrArchived) && len(a.keys) < maxArchived:

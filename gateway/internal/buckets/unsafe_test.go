@@ -5,7 +5,11 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // failingReads answers each key with its error.
@@ -48,6 +52,26 @@ func TestUnsafeRuleCountsUntilItIsSeenToBeGone(t *testing.T) {
 	for i, found := range []objectstore.Retention{{ExpiresCurrent: true}, {Unreadable: []string{"lifecycle"}}, {Versioned: true}} {
 		if r.judge(found); (r.unsafe.Load() != nil) != (i < 2) || r.read.Load() != (i == 2) {
 			t.Errorf("wrong after %q", found)
+		}
+	}
+}
+
+func TestWorkingSetOpensNoProblem(t *testing.T) {
+	for _, fault := range []faulty.Fault{
+		{Op: objectstore.OpGet, Err: objectstore.ErrArchived}, {Op: objectstore.OpGet, Err: objectstore.ErrCorrupt},
+		{Op: objectstore.OpPut, Err: objectstore.ErrFull}, {Op: objectstore.OpList, Err: objectstore.ErrDenied},
+		{Op: objectstore.OpDelete, Err: objectstore.ErrUnsupported},
+	} {
+		store := faulty.Wrap(objectstore.NewMem())
+		store.Add(fault)
+		w := watched{store, new(bucketHealth)}
+		lists := volumelog.WorkingSetStore{Bucket: w, Volume: uuid.New()}
+		for range 2 {
+			_, _ = lists.Store(t.Context(), nil)
+			_, _, _ = lists.Load(t.Context())
+		}
+		if store.Calls(fault.Op) == 0 || w.health.now() != nil || len(w.health.archived.sorted()) > 0 {
+			t.Errorf("%v: outage %v, archived %v", fault.Err, w.health.now(), w.health.archived.sorted())
 		}
 	}
 }
