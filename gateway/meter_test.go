@@ -516,3 +516,47 @@ func TestCommandsAreNotExtrapolated(t *testing.T) {
 		}
 	})
 }
+
+// A host reads at random from more data than the cache and the journal hold, and less than four caches.
+func TestEveryNodeSizesTheReadCache(t *testing.T) {
+	testtier.Long.Only(t)
+	runWorld(t, 1, func(w *simWorld) {
+		const volumeBytes, pieceBlocks = 240 << 20, 16
+		t, ctx := w.t, w.t.Context()
+		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3})}
+		v, err := s.client().CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: volumeBytes, BlockSize: 4096})
+		noError(t, err)
+		time.Sleep(2 * time.Second)
+		id, random := uuid.MustParse(v.UUID), mathrand.New(mathrand.NewPCG(w.seed, 0))
+		for block := uint64(0); block < volumeBytes/4096; block += 256 {
+			s.write(id, block, 1<<20)
+		}
+		time.Sleep(30 * time.Second)
+		owner := s.nodes[s.owner(id)]
+		for range 1000 {
+			readBlocks(t, owner.gateway().volume(id).Medium(), random.Uint64N(volumeBytes/4096/pieceBlocks)*pieceBlocks, pieceBlocks)
+		}
+		time.Sleep(70 * time.Second)
+		for _, when := range []string{"with all nodes", "with the owner down"} {
+			for _, n := range s.nodes {
+				if !n.running() {
+					continue
+				}
+				c, err := n.client.Cost(ctx)
+				noError(t, err)
+				r := c.ReadCache
+				if r.RecommendedFactor != 4 || r.ReadBytes != 1000*pieceBlocks*4096 || !strings.Contains(r.Text, "to 256MiB on each node") {
+					t.Fatalf("%s, on %s: %+v", when, n.name, r)
+				}
+				read := c.Jobs[slices.IndexFunc(c.Jobs, func(x api.JobCost) bool { return x.Job == "read" })]
+				if math.Abs(r.Sizes[0].Total-read.Total) > 0.01 || r.Sizes[2].Total >= read.Total/2 {
+					t.Errorf("%s, on %s: %+v, but the job is %+v", when, n.name, r.Sizes, read)
+				}
+			}
+			if owner.running() {
+				owner.crash()
+				time.Sleep(20 * time.Second)
+			}
+		}
+	})
+}

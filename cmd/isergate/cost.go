@@ -22,7 +22,9 @@ func (c *cli) cost() *cobra.Command {
 		Use: "cost [VOLUME]", Short: "Estimate the monthly cost of the object store, and how to lower it", Args: cobra.MaximumNArgs(1),
 		Long: `Estimate 30 days of storage, requests and egress, by volume and mirror, and by bucket and job. Storage is what the
 buckets hold now. Requests and egress are extrapolated from the last week of all nodes, or from as much of it as they
-have observed. One-time work, such as a verification, counts once. Set the prices in the "cost" section of the configuration.`,
+have observed. One-time work, such as a verification, counts once. Set the prices in the "cost" section of the configuration.
+
+Without VOLUME, also estimate the hosts' cache misses and their price with a read cache of two and four times the size.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if volume, _, isSnapshot := strings.Cut(strings.Join(args, ""), "@"); isSnapshot {
 				return api.Errorf(api.CodeNotFound, `there is no volume %q: a volume's cost includes its snapshots, so run "isergate cost %s"`, args[0], volume)
@@ -32,6 +34,7 @@ have observed. One-time work, such as a verification, counts once. Set the price
 				var v api.Volume
 				v, err = node.Volume(ctx, args[0])
 				cost.Volumes = slices.DeleteFunc(cost.Volumes, func(x api.VolumeCost) bool { return x.UUID != v.UUID })
+				cost.ReadCache = nil // volumes share the cache
 				for _, x := range cost.Volumes {
 					cost.CostAmounts, cost.ObservedSeconds, cost.Notes = x.CostAmounts, x.ObservedSeconds, x.Notes
 					cost.Mirrors, cost.Jobs, cost.Unassigned, cost.Budget, cost.BudgetedTotal = x.Mirrors, nil, api.CostFigures{}, 0, 0
@@ -83,6 +86,36 @@ func printJobs(w io.Writer, jobs []api.JobCost, unobserved bool) {
 	}
 }
 
+// printCacheSizing prints the misses at each size of the read cache, and the verdict.
+func printCacheSizing(w io.Writer, s *api.CacheSizing, unobserved bool) {
+	if s == nil {
+		return
+	}
+	fmt.Fprintln(w)
+	if len(s.Sizes) > 0 {
+		row(w, "READ CACHE", "PER NODE", "MISS RATIO", "GET+HEAD", "DOWNLOADED", "TOTAL")
+		for _, x := range s.Sizes {
+			name, bytes, ratio := "present", "-", fmt.Sprintf("%.1f%%", 100*x.MissRatio)
+			if x.Factor != 1 {
+				name = fmt.Sprintf("%g times", x.Factor)
+			}
+			if x.CacheBytes > 0 {
+				bytes = size(x.CacheBytes)
+			}
+			if unobserved {
+				row(w, name, bytes, ratio, "-", "-", "-")
+			} else {
+				row(w, name, bytes, ratio, fmt.Sprint(x.GetRequests), size(x.EgressBytes), money(x.Total))
+			}
+		}
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintln(w, s.Text)
+	for _, note := range s.Notes {
+		fmt.Fprintln(w, note)
+	}
+}
+
 func printCost(w io.Writer, cost api.Cost) {
 	line := func(v api.VolumeCost, observed string) {
 		stored, requests, egress, total := size(v.StoredBytes), money(v.Requests), money(v.Egress), money(v.Total)
@@ -127,6 +160,7 @@ func printCost(w io.Writer, cost api.Cost) {
 	for _, note := range cost.Notes {
 		fmt.Fprintln(w, note)
 	}
+	printCacheSizing(w, cost.ReadCache, sum.Unobserved)
 	shown := 0
 	for _, v := range cost.Volumes {
 		for _, a := range v.Advice {

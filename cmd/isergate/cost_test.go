@@ -80,10 +80,10 @@ func TestCost(t *testing.T) {
 	}
 	s.ok("volume gc db --dry-run")
 	c := decoded[api.Cost](t, s.ok("cost db -o json"))
-	if v := c.Volumes[0]; len(c.Volumes) != 1 || v.StoredBytes < 20*64<<10 || v.Storage <= 0 || c.Total != v.Total {
+	if v := c.Volumes[0]; len(c.Volumes) != 1 || v.StoredBytes < 20*64<<10 || v.Storage <= 0 || c.Total != v.Total || c.ReadCache != nil {
 		t.Errorf("%+v", c)
 	}
-	s.ok("cost", "idle", "USD for 30 days", "observed", "directory", "(no volume)", "ONE-TIME", "verify")
+	s.ok("cost", "idle", "USD for 30 days", "observed", "directory", "(no volume)", "ONE-TIME", "verify", "too few reads")
 	s.exits(exitFailed, "cost typo", "no volume")
 	s.exits(exitFailed, "cost db@s", "isergate cost db")
 	if out := s.ok("cost db"); strings.Contains(out, "idle") || strings.Contains(out, "unmeasured") {
@@ -108,6 +108,16 @@ func TestCostMarksUnknownFigures(t *testing.T) {
 		t.Error(text)
 	}
 	if strings.Count(out.String(), " (unmeasured)\t0.00\t-\t-\t-\t") != 2 {
+		t.Error(out.String())
+	}
+}
+
+func TestCostShowsCacheSizes(t *testing.T) {
+	var out strings.Builder
+	printCost(&out, api.Cost{ReadCache: &api.CacheSizing{Text: "Verdict.", Notes: []string{"Note."}, Sizes: []api.CacheSizeCost{
+		{Factor: 1, CacheBytes: 4 << 30, MissRatio: 0.25, GetRequests: 700, EgressBytes: 100 << 30, Total: 9}, {Factor: 2},
+	}}})
+	if want := "present\t4 GiB\t25.0%\t700\t100 GiB\t9.00\n2 times\t-\t0.0%\t0\t0 B\t0.00\n\nVerdict.\nNote.\n"; !strings.HasSuffix(out.String(), want) {
 		t.Error(out.String())
 	}
 }

@@ -36,6 +36,40 @@ type Cost struct {
 	// BudgetedTotal is what Budget is compared with. Unlike Total, it takes an observation of less than
 	// a day for a whole day, and omits unmeasured storage.
 	BudgetedTotal float64 `json:"budgeted_total,omitempty"`
+	// ReadCache is absent from an older release.
+	ReadCache *CacheSizing `json:"read_cache,omitempty"`
+}
+
+// CacheSizing says whether larger read caches would help. It rests on a sample of the last week's reads.
+type CacheSizing struct {
+	Setting           string  `json:"setting"`                      // the configuration key of the size
+	Verdict           string  `json:"verdict"`                      // unknown, sufficient, no_gain or too_small
+	Text              string  `json:"text"`                         // the verdict, and what to do
+	RecommendedFactor float64 `json:"recommended_factor,omitempty"` // with too_small
+	ReadBytes         int64   `json:"read_bytes"`                   // of uploaded data, in ObservedSeconds
+	ObservedSeconds   float64 `json:"observed_seconds"`
+	// Sizes has the factors 1, 2 and 4. With the verdict unknown, it has at most the first.
+	Sizes []CacheSizeCost `json:"sizes"`
+	Notes []string        `json:"notes"` // limits of this estimate, in words
+}
+
+// The values of CacheSizing.Verdict.
+const (
+	CacheUnknown    = "unknown"    // too few reads were recorded
+	CacheSufficient = "sufficient" // misses are rare
+	CacheNoGain     = "no_gain"    // four times the size would miss almost as much
+	CacheTooSmall   = "too_small"
+)
+
+// CacheSizeCost describes the hosts' misses if each node's read cache had Factor times its size.
+type CacheSizeCost struct {
+	Factor     float64 `json:"factor"`
+	CacheBytes int64   `json:"cache_bytes"` // of one node, the smallest if they differ; 0 if unknown
+	MissRatio  float64 `json:"miss_ratio"`  // the share of the bytes read that wait for the bucket
+	// These are for 30 days, and include read-ahead.
+	GetRequests int64   `json:"get_requests"`
+	EgressBytes int64   `json:"egress_bytes"`
+	Total       float64 `json:"total"`
 }
 
 // JobStorage is the JobCost.Job of a bucket's stored bytes.

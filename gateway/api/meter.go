@@ -26,6 +26,8 @@ type MeterReading struct {
 	Listing *BucketListing  `json:"listing,omitempty"` // the last one that this node made
 	// Settings has the node's prices and budget by configuration key.
 	Settings map[string]string `json:"settings,omitempty"`
+	// ReadCacheBytes is the node's cache.read_cache. It is absent from an older release.
+	ReadCacheBytes *int64 `json:"read_cache_bytes,omitempty"`
 }
 
 // MeterUsage is the traffic of one job in one bucket.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
 )
 
@@ -119,18 +118,4 @@ func growth(points []api.ChartPoint) *float64 {
 		n, sumX, sumY, sumXX, sumXY = n+1, sumX+x, sumY+y, sumXX+x*x, sumXY+x*y
 	}
 	return new((n*sumXY - sumX*sumY) / (n*sumXX - sumX*sumX))
-}
-
-func (v *Values) cacheEstimates() (list []api.CacheEstimate) {
-	if v[HitBytes]+v[MissBytes] == 0 {
-		return nil
-	}
-	var misses readcache.ModelMisses
-	for i := range misses {
-		misses[i] = int64(v[ModelMisses+i])
-	}
-	for i, hits := range misses.HitRatios(int64(v[HitBytes]), int64(v[MissBytes])) {
-		list = append(list, api.CacheEstimate{Factor: float64(int(1)<<i) / 2, HitRatio: hits})
-	}
-	return list
 }

@@ -109,7 +109,7 @@ func (s *Store) Query(volume uuid.UUID, from, to int64, names map[uuid.UUID]stri
 		}
 	}
 	out.SlowPeriods, out.GrowthBytesPerDay = s.slowPeriods(steps, out.Points, names), growth(out.Points)
-	out.CacheEstimates = total.cacheEstimates()
+	out.CacheEstimates = total.reads().Estimates()
 	return out
 }
 

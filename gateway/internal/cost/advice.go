@@ -180,7 +180,7 @@ func (a adviser) garbage() api.CostAdvice {
 
 func (a adviser) misses() api.CostAdvice {
 	x := api.CostAdvice{
-		Setting: "cache.read_cache", Saving: a.missed / gib * a.prices.EgressPerGiB,
+		Setting: cacheSetting, Saving: a.missed / gib * a.prices.EgressPerGiB,
 		Text: "Reads miss the cache and download from the bucket. A larger read cache, or pinning the volume, needs local disk space.",
 	}
 	if !a.volume.Pinned {

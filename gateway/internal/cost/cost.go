@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/internal/charts"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -37,6 +38,9 @@ type Input struct {
 	Listing   *api.BucketListing  // may be nil
 	// Window returns the time that this node's rates of a volume cover. Only stale readings need it.
 	Window func(uuid.UUID) (from, to time.Time)
+
+	Reads      *charts.Reads    // nil while the site records no charts
+	CacheBytes map[string]int64 // the known sizes of the read caches, by the node's name
 }
 
 // Reading is the reading of one node.
@@ -65,6 +69,7 @@ type estimator struct {
 
 	byJob, floor, once map[jobKey]quantities
 	byVolume           map[volumeKey]quantities // "" is no volume
+	misses             map[string]quantities    // the recurring part of meter.Read, by bucket
 }
 
 type (
@@ -77,6 +82,7 @@ func Estimate(in Input) Result {
 	e := &estimator{
 		Input: in, volumes: map[string]*catalog.Volume{}, used: map[string]*usage{}, measured: map[string]bool{}, older: map[string]bool{},
 		byJob: map[jobKey]quantities{}, floor: map[jobKey]quantities{}, once: map[jobKey]quantities{}, byVolume: map[volumeKey]quantities{},
+		misses: map[string]quantities{},
 	}
 	for i, v := range in.State.Volumes {
 		e.volumes[v.ID.String()], e.used[v.ID.String()] = &in.State.Volumes[i], new(usage)
@@ -94,6 +100,7 @@ func Estimate(in Input) Result {
 		out.CostAmounts = out.Plus(x.CostAmounts)
 	}
 	e.divideRest(&out)
+	out.ReadCache = e.sizing(out.Total)
 	var observed []float64
 	for _, u := range e.used {
 		if u.storage != nil {

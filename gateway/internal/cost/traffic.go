@@ -66,6 +66,9 @@ func (e *estimator) addTraffic() {
 	for _, l := range append(lines, e.inferOlder(lines)...) {
 		e.add(l)
 		e.addUsage(l)
+		if l.job == meter.Read {
+			e.misses[l.bucket] = e.misses[l.bucket].plus(l.quantities)
+		}
 	}
 }
 
@@ -115,7 +118,7 @@ func (e *estimator) add(l line) {
 // addUsage notes a line for the advice.
 func (e *estimator) addUsage(l line) {
 	u := e.used[l.volume]
-	if u == nil {
+	if u == nil || l.job == meter.Warm { // no advice would reduce the requests for lists
 		return
 	}
 	if l.job == meter.Scrub {

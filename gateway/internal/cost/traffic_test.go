@@ -118,3 +118,17 @@ func TestBudgetedTotalIsTheFloor(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+// The PUTs of working sets recur, but a longer recovery point would not save them.
+func TestWarmingCausesNoAdvice(t *testing.T) {
+	v := catalog.Volume{ID: uuid.New(), Name: "db"}
+	for job, advice := range map[string]int{"upload": 1, "warm": 0} {
+		got := Estimate(Input{Config: configure(t, ""), State: &catalog.State{Volumes: []catalog.Volume{v}}, Readings: []Reading{{MeterReading: api.MeterReading{
+			Volumes: []api.BucketTraffic{{UUID: v.ID.String(), Seconds: aDay, Writes: 1, Storage: stored(api.VolumeStorage{})}},
+			Recent:  []api.MeterUsage{{Job: job, Volume: v.ID.String(), Seconds: aDay, MeterCounts: api.MeterCounts{Put: 1000}}},
+		}}}}).Volumes[0]
+		if got.PutRequests != 30000 || len(got.Advice) != advice {
+			t.Errorf("%s: %+v", job, got)
+		}
+	}
+}

@@ -44,6 +44,9 @@ type costState struct {
 func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
 	in, unreachable := a.gather(ctx)
 	in.Listing = a.refreshListing(ctx, in.Listing, true)
+	if a.recordsCharts() {
+		in.Reads = new(a.charts.Reads(cost.ReadPeriod))
+	}
 	return a.estimate(in, unreachable), nil
 }
 
@@ -88,6 +91,11 @@ func readMeter(node fleet.Node, ctx context.Context) (p peerMeter, err error) {
 		p.older, err = node.BucketTraffic(ctx)
 		return p, err
 	}
+	if err == nil && r.ReadCacheBytes == nil { // an older release
+		if c, err := node.Capacity(ctx); err == nil {
+			r.ReadCacheBytes = &c.ReadCacheBytes
+		}
+	}
 	return peerMeter{reading: &r}, err
 }
 
@@ -103,6 +111,7 @@ func (a *Service) gather(ctx context.Context) (cost.Input, []api.UnreachableNode
 	defer a.costs.mu.Unlock()
 	maps.DeleteFunc(a.costs.readings, func(_ string, r cost.Reading) bool { return time.Since(r.StaleSince) > keepReading })
 	stale := maps.Clone(a.costs.readings)
+	in.CacheBytes = cacheSizes(answers, stale)
 	for _, x := range answers {
 		if x.Err != nil {
 			unreachable = append(unreachable, api.UnreachableNode{Node: x.Node.ID, Error: x.Err.Error()})
@@ -125,6 +134,21 @@ func (a *Service) gather(ctx context.Context) (cost.Input, []api.UnreachableNode
 		in.Listing = newerListing(in.Listing, r.Listing)
 	}
 	return in, unreachable
+}
+
+// cacheSizes returns the size of each member's read cache, as last reported.
+func cacheSizes(answers []fleet.Answer[peerMeter], last map[string]cost.Reading) map[string]int64 {
+	sizes := map[string]int64{}
+	for _, x := range answers {
+		bytes := last[x.Node.ID].ReadCacheBytes
+		if x.Err == nil && x.Value.reading != nil {
+			bytes = x.Value.reading.ReadCacheBytes
+		}
+		if bytes != nil {
+			sizes[cmp.Or(x.Node.Name, x.Node.ID)] = *bytes
+		}
+	}
+	return sizes
 }
 
 // estimate prices what was gathered, and keeps the result for the budget and the metrics.
@@ -160,7 +184,7 @@ func (a *Service) Meter(context.Context) (api.MeterReading, error) {
 	r := api.MeterReading{Totals: []api.MeterUsage{}, Recent: []api.MeterUsage{}, Listing: a.costs.listings.newest(), Settings: cost.Settings(a.opt.Prices())}
 	r.Volumes = slices.DeleteFunc(a.observeVolumes(), func(t api.BucketTraffic) bool { return t.Storage == nil && t.Writes == 0 })
 	totals, since := a.opt.Buckets.Meter.Totals()
-	r.Since = since
+	r.Since, r.ReadCacheBytes = since, new(max(0, int64(a.opt.Config.Cache.ReadCache)))
 	for _, t := range totals {
 		r.Totals = append(r.Totals, api.MeterUsage{Bucket: t.Bucket, Job: string(t.Job), MeterCounts: api.MeterCounts(t.Counts)})
 	}

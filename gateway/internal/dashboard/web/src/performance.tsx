@@ -155,7 +155,10 @@ function CacheSizes({ charts: c }: { charts: Charts }) {
       {rows ? (
         <>
           <Facts of={Object.fromEntries(rows)} />
-          <p class="footnote">Other sizes are estimated from a sample of this period's reads.</p>
+          <p class="footnote">
+            Other sizes are estimated from a sample of this period's reads. <a href="#/cost">Cost</a> has the
+            price of the misses, and recommends a size.
+          </p>
         </>
       ) : (
         <Empty>No uploaded data was read in this period.</Empty>

@@ -236,6 +236,7 @@ async function keepSnapshots() {
   await see(".tile", /Estimate for 30 days.*USD/);
   await see("tr", "web1");
   await see("td[data-label=Job]", /^upload/);
+  await see("section", /Misses by read cache size.*read cache/);
   await inspect("cost");
 }
 

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { sorted, sum, type SortKeys } from "../fleet";
 import { bytes, count, duration, number, sentence } from "../format";
 import { usePoll } from "../live";
-import type { BucketCost, Cost, VolumeCost } from "../types";
+import type { BucketCost, CacheSizing, Cost, VolumeCost } from "../types";
 import { Card, contains, Facts, Heading, Incomplete, Loaded, Search, Table, Tile, VolumeLink } from "../ui";
 
 const keys: SortKeys<VolumeCost> = {
@@ -35,6 +35,41 @@ const figures = {
   Egress: (v: BucketCost) => <Figure cost={v.egress} of={bytes(v.egress_bytes)} />,
   Total: (v: BucketCost) => <b>{amount(v.total)}</b>,
 };
+
+function ReadCache({ sizing, currency }: { sizing: CacheSizing; currency: string }) {
+  return (
+    <Card title={`Misses by read cache size, in ${currency} for 30 days`}>
+      <p class="conclusion">{sizing.text}</p>
+      {sizing.sizes.length > 0 && (
+        <>
+          <Table
+            rows={sizing.sizes}
+            id={(s) => String(s.factor)}
+            empty=""
+            figures={["Per node", "Miss ratio", "Requests", "Downloaded", "Total"]}
+            columns={{
+              "Read cache": (s) => (
+                <>
+                  {s.factor === 1 ? "Present size" : `${s.factor} times`}
+                  {s.factor === sizing.recommended_factor && <small>Recommended</small>}
+                </>
+              ),
+              "Per node": (s) => (s.cache_bytes ? bytes(s.cache_bytes) : "–"),
+              "Miss ratio": (s) => `${(100 * s.miss_ratio).toFixed(1)}%`,
+              Requests: (s) => number(s.get_requests),
+              Downloaded: (s) => bytes(s.egress_bytes),
+              Total: (s) => <b>{amount(s.total)}</b>,
+            }}
+          />
+          <p class="footnote">
+            Hosts read {bytes(sizing.read_bytes)} in {duration(sizing.observed_seconds)}. Other sizes of{" "}
+            <code>{sizing.setting}</code> are estimated from a sample. {sizing.notes.join(" ")}
+          </p>
+        </>
+      )}
+    </Card>
+  );
+}
 
 function Estimate({ cost, query }: { cost: Cost; query: string }) {
   const [order, set] = useState("-Total");
@@ -86,6 +121,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
           </p>
         </Card>
       )}
+      {cost.read_cache && <ReadCache sizing={cost.read_cache} currency={prices.currency} />}
       <Card title={`Volumes, in ${prices.currency} for 30 days`}>
         <Table
           rows={sorted(
