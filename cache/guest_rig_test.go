@@ -34,8 +34,8 @@ const (
 // linkedBucket is a node's view of a bucket that is roundTrip away. Its downloads share one link.
 type linkedBucket struct {
 	objectstore.Bucket
-	gets, listRequests atomic.Int64
-	hidesLists, down   atomic.Bool
+	gets, listRequests     atomic.Int64
+	hidesLists, failsLists atomic.Bool
 
 	mu       sync.Mutex
 	linkFree time.Time
@@ -55,7 +55,7 @@ func (b *linkedBucket) transfer(ctx context.Context, key string, bytes int) erro
 		b.mu.Unlock()
 		err = backoff.Sleep(ctx, wait)
 	}
-	if err != nil || b.down.Load() {
+	if refused := b.failsLists.Load() && isWorkingSet(key); refused || err != nil {
 		return errors.Join(objectstore.ErrTransient, err)
 	}
 	return nil

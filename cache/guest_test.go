@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"math"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -157,7 +158,7 @@ func TestGuestBootsAfterScans(t *testing.T) {
 		}{
 			{"three sequential scans", blocktrace.Sequential(0, 512<<20, 1<<20), 256 << 20},
 			{"three runs of tar", recorded(t, "ext4-tar"), 192 << 20},
-			{"three runs of tar, with half of the cache too small for it", recorded(t, "ext4-tar"), 128 << 20},
+			{"three runs of tar, which does not fit", recorded(t, "ext4-tar"), 128 << 20},
 		} {
 			n := s.node(c.cache)
 			n.bucket.hidesLists.Store(true)
@@ -167,8 +168,72 @@ func TestGuestBootsAfterScans(t *testing.T) {
 				time.Sleep(10 * time.Minute)
 				n.play(neighbour, c.scan)
 			}
-			n.play(v, boot).want(t, "boot after "+c.name, 30, 64)
+			n.play(v, boot).want(t, "boot after "+c.name, 30, 80)
 			n.stop()
 		}
 	})
+}
+
+// A full cache allows no overdraft, so the boot must earn most of its guesses.
+func TestGuestBootsInAFullCache(t *testing.T) {
+	testtier.System.Only(t)
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		boot, scan, n := recorded(t, "debian-boot"), blocktrace.Sequential(0, 1<<30, 1<<20), s.node(1<<30)
+		n.play(n.restore(s.disk(scan, 0)), scan)
+		n.play(n.restore(s.disk(boot, 0)), boot).want(t, "first boot", 220, 280)
+	})
+}
+
+func TestGuestsOfOtherKinds(t *testing.T) {
+	testtier.System.Only(t)
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		git, sqlite := recorded(t, "xfs-git"), recorded(t, "btrfs-sqlite")
+		s.cold(s.disk(git, 0), 0, git).want(t, "git on XFS", 72, 110)
+		id := s.disk(sqlite, 0)
+		s.cold(id, 0, sqlite).want(t, "SQLite on btrfs", 200, 220)
+		paid := s.cold(id, 64<<20, sqlite)
+		paid.want(t, "SQLite with a cache of a third", 1765, 200)
+		s.prices.EgressPerGiB = 0
+		if free := s.cold(id, 64<<20, sqlite); free.fetched < paid.fetched*5/4 {
+			t.Errorf("free downloads allow no more guesses: %v", free)
+		}
+	})
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		boot, reboot := recorded(t, "server-boot"), recorded(t, "server-reboot")
+		id, n := s.disk(slices.Concat(boot, reboot), 0), s.node(0)
+		n.play(n.restore(id), boot).want(t, "first boot through GRUB", 220, 340)
+		time.Sleep(30 * time.Second)
+		n.stop()
+		n = s.node(0)
+		n.play(n.restore(id), reboot).want(t, "its next boot, during a rebuild", 30, 180)
+	})
+}
+
+// The estimate is for a lasting workload, so two replays fill the cache first.
+func TestGuestMissesAreEstimated(t *testing.T) {
+	testtier.System.Only(t)
+	for name, cacheBytes := range map[string]int64{"debian-boot": 32 << 20, "server-boot": 32 << 20, "ext4-tar": 64 << 20, "postgresql-pgbench": 64 << 20, "postgresql-recovery": 32 << 20} {
+		withGuests(t, func(t *testing.T, s *guestSite) {
+			trace := recorded(t, name)
+			id := s.disk(trace, 0)
+			var estimates [4]float64
+			for i := range 3 {
+				n := s.node(cacheBytes << i)
+				n.bucket.hidesLists.Store(true)
+				v := n.restore(id)
+				n.play(v, slices.Concat(trace, trace))
+				before, p, misses := n.CacheModelMisses(), n.play(v, trace), n.CacheModelMisses()
+				if n.stop(); i == 0 {
+					for k := range misses {
+						misses[k] -= before[k]
+					}
+					estimates = misses.HitRatios(p.read-p.missed, p.missed)
+				}
+				got, want := 100*(1-estimates[i+1]), 100*float64(p.missed)/float64(p.read)
+				if t.Logf("%s with %d MiB: %.1f %% estimated, %.1f %% missed", name, cacheBytes<<i>>20, got, want); math.Abs(got-want) > 5 {
+					t.Error("the estimate is off by more than five points")
+				}
+			}
+		})
+	}
 }

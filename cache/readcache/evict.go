@@ -27,14 +27,14 @@ func (x *index) largeShare() int64 {
 	return x.shares.squares / int64(max(x.lists[listProbation].n, 1)) * 7 / 8
 }
 
-// ColdShare returns the space that hot, warm and pinned lines leave, and an equal part of it for each
-// volume that uses it, including this one.
-func (v *DiskVolume) ColdShare() (all, share int64) {
+// ColdShare returns an equal part of the space that hot, warm and pinned lines leave, for this volume
+// and each other that uses it.
+func (v *DiskVolume) ColdShare() int64 {
 	d, x := v.d, &v.d.index
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	all = max(int64(d.limitLocked())-int64(x.lists[listProtected].n+x.lists[listWarm].n)-d.pinned, 0) * lineBytes
-	return all, all / max(x.shares.holders+1-min(v.probation, 1), 1)
+	cold := int64(d.limitLocked()) - int64(x.lists[listProtected].n+x.lists[listWarm].n) - d.pinned
+	return max(cold, 0) * lineBytes / max(x.shares.holders+1-min(v.probation, 1), 1)
 }
 
 func (x *index) unpinned() uint32 { return x.slots - x.lists[listPinned].n }
@@ -66,7 +66,7 @@ func (x *index) candidate(n newcomer) uint32 {
 	stale := speculative.n > 0 && x.evicted-x.shares.guessed > uint64(cold)
 	paysItself := x.bulkShare(n)*7/8 > large && n.v.probation < large
 	switch {
-	case stale, speculative.n > max(x.unpinned()/SpeculativeShare, cold/4):
+	case stale, speculative.n > max(x.unpinned()/SpeculativeShare, cold/8):
 		return speculative.oldest
 	case paysItself, cold <= x.unpinned()/10:
 		return cmp.Or(hot, probation.oldest, speculative.oldest)
@@ -80,10 +80,11 @@ const SpeculativeShare = 16
 // isSpared reports whether a line stays because other volumes hold more than its own.
 func (x *index) isSpared(e *entry, n newcomer) bool {
 	v := x.volumes[e.volume]
-	if e.list == listProbation {
-		return v.probation < x.largeShare()
+	smaller := v.lines() < x.bulkShare(n)
+	if e.list != listProbation {
+		return v.lines() < x.bulkShare(n)*2/3 && n.v.hot > 0 // volumes of similar size compete by their reuse
 	}
-	return v.lines() < x.bulkShare(n) && n.v.hot > 0
+	return v.probation < x.largeShare() || smaller && n.v.probation >= x.largeShare()
 }
 
 // maxSecondChances bounds the time for which one eviction holds the lock.

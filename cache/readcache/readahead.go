@@ -19,6 +19,7 @@ const (
 	readaheadStep    = 8 << 20   // a large window is refilled in such steps, to keep the link busy
 	readaheadSlack   = 256 << 10 // how far reads of one reader may be out of order
 	readaheadDepth   = 8         // the same in reads, if that is more
+	readaheadSpread  = 2 << 20   // the same for a long run, which several workers may share
 	readaheadIdle    = 256       // reads by others after which a reader counts as finished
 	readaheadProof   = 2         // reads in a row that make a reader
 	readaheadLarge   = 512 << 10 // one read of this size in a row is enough, and starts a larger window
@@ -34,10 +35,26 @@ type stream struct {
 	used   uint64 // for replacement; 0: free
 }
 
+func (s *stream) continuesAt(off, slack int64) bool {
+	if s.hits < readaheadProof {
+		return off == s.next
+	}
+	slack = max(slack, min(s.length/8, readaheadSpread))
+	return off >= s.next-slack && off <= s.next+slack
+}
+
+// claim ranks the streams that a read could continue: the longest gets it, unless it seems to have ended.
+func (r *Readahead) claim(s *stream) int64 {
+	if r.uses-s.used > 2*readaheadStreams {
+		return min(s.length, 1)
+	}
+	return s.length
+}
+
 // Streams returns the number of active sequential readers.
 func (r *Readahead) Streams() (n int) {
 	for i := range r.streams {
-		if s := &r.streams[i]; s.hits >= readaheadProof && r.uses-s.used < readaheadIdle {
+		if s := &r.streams[i]; s.window > 0 && r.uses-s.used < readaheadIdle {
 			n++
 		}
 	}
@@ -58,12 +75,12 @@ func (r *Readahead) Follow(off, n int64) (length int64) {
 	end := off + n
 	slack := max(readaheadSlack, readaheadDepth*n)
 	var s *stream
+	var best int64
 	oldest := &r.streams[0]
 	for i := range r.streams {
 		t := &r.streams[i]
-		if t.used != 0 && off >= t.next-slack && off <= t.next+slack && (t.hits >= readaheadProof || off == t.next) {
-			s, r.current = t, i
-			break
+		if t.continuesAt(off, slack) && r.claim(t) > best {
+			s, r.current, best = t, i, r.claim(t)
 		}
 		if t.used < oldest.used {
 			oldest = t

@@ -91,6 +91,15 @@ func (f *Fetcher) aroundLimit() int64 {
 	return max(f.timing.around, minAround)
 }
 
+// guessBuffer returns by how much guesses have enlarged the buffer of a demand fetch. That has an
+// allowance of its own, so that other misses need not wait for it.
+func (g *fetch) guessBuffer() int64 {
+	if g.pri != demand || g.guessed == 0 {
+		return 0
+	}
+	return wireBytes(g.n) - wireBytes(max(g.n-g.guessed/volumelog.FramePayload, 1))
+}
+
 // adaptAround sizes the region so that its transfer adds at most a round trip and 60 ms to a miss.
 func (t *fetchTiming) adaptAround(bytes int64, took time.Duration) {
 	if bytes <= minAround {

@@ -51,13 +51,13 @@ func (c *credit) earn(lines int64) {
 	c.spent = max(c.spent-lines*lineBytes-c.scaled(waitBytes), 0)
 }
 
-// noteMiss rewards a miss that a guess would have saved, so that a volume without credit can recover.
+// noteMiss refunds a line for a miss that a guess would have saved, so that a volume without credit can recover.
 func (c *credit) noteMiss(off int64) {
 	near := func(other int64) bool {
 		return other/aroundBytes == off/aroundBytes && other/lineBytes != off/lineBytes
 	}
 	if slices.ContainsFunc(c.misses[:], near) {
-		c.earn(0)
+		c.spent = max(c.spent-lineBytes, 0)
 	}
 	copy(c.misses[1:], c.misses[:])
 	c.misses[0] = off

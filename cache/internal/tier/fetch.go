@@ -22,12 +22,13 @@ import (
 type priority int
 
 const (
-	demand  priority = iota // a command waits for it
-	ahead                   // read-ahead, and guesses around a miss
-	listed                  // the starts and recent lines of a working set
-	bulk                    // prefetch, pinning, and the hot lines of an owner
-	refill                  // uploaded data that the disk had no time for
-	warming                 // what is hot on the owner
+	demand   priority = iota // a command waits for it
+	ahead                    // read-ahead, and guesses around a miss
+	repeated                 // a start that a host is repeating
+	listed                   // the starts and recent lines of a working set
+	bulk                     // prefetch, pinning, and the hot lines of an owner
+	refill                   // uploaded data that the disk had no time for
+	warming                  // what is hot on the owner
 )
 
 const (
@@ -61,6 +62,7 @@ type Fetcher struct {
 	gets     [2]int    // in flight, by lane
 	extra    int       // of the demand fetches in flight
 	buffers  [2]int64  // bytes in use, by lane
+	guessed  int64     // the part of buffers[0] that only guesses need
 	failures int       // in a row
 	timing   fetchTiming
 }
@@ -76,19 +78,20 @@ type frameID struct {
 
 // fetch is one GET of adjacent frames.
 type fetch struct {
-	t      *Tier
-	run    frameRun // its frames are set when it arrives
-	n      int      // frames
-	wanted int      // bytes of them that its first request asks for
-	start  uint64   // the lowest sector of the volume that it was made for
-	pri    priority
-	job    meter.Job // of its first request
-	queued time.Time
-	wants  []want
-	state  fetchState
-	extra  bool               // it runs beyond the bucket's limit
-	err    error              // why frames are missing
-	cancel context.CancelFunc // set when it starts
+	t       *Tier
+	run     frameRun // its frames are set when it arrives
+	n       int      // frames
+	wanted  int      // bytes of them that its first request asks for
+	guessed int      // the part of wanted that is guesses
+	start   uint64   // the lowest sector of the volume that it was made for
+	pri     priority
+	job     meter.Job // of its first request
+	queued  time.Time
+	wants   []want
+	state   fetchState
+	extra   bool               // it runs beyond the bucket's limit
+	err     error              // why frames are missing
+	cancel  context.CancelFunc // set when it starts
 }
 
 type fetchState int
@@ -186,6 +189,9 @@ func (f *Fetcher) submit(t *Tier, job meter.Job, wants []want, pri priority, unl
 		}
 		if g.wants = append(g.wants, w); len(added) > 0 && g == added[len(added)-1] {
 			g.wanted, g.pri = g.wanted+home.PayloadOf(&w.part), min(g.pri, w.req.pri)
+			if w.guess {
+				g.guessed += home.PayloadOf(&w.part)
+			}
 		}
 		if w.guess {
 			continue
@@ -307,6 +313,7 @@ func (f *Fetcher) startLocked(g *fetch) {
 	}
 	f.countLocked(g, 1)
 	f.buffers[g.pri.lane()] += wireBytes(g.n)
+	f.guessed += g.guessBuffer()
 }
 
 // countLocked counts the start of a GET, or its end.
@@ -352,6 +359,7 @@ func (f *Fetcher) execute(ctx context.Context, g *fetch) {
 		res.release()
 	}
 	f.buffers[g.pri.lane()] -= wireBytes(g.n)
+	f.guessed -= g.guessBuffer()
 	f.room.Broadcast()
 }
 

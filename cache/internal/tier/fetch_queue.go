@@ -39,7 +39,7 @@ func (f *Fetcher) enqueueLocked(t *Tier, g *fetch) {
 
 // dispatch starts the fetches of one queue, until it is empty.
 func (f *Fetcher) dispatch(id queueID) {
-	turn, flow := f.turns[id.pri.lane()], fair.Flow{Volume: id.t.env.ID, Urgent: id.pri == ahead}
+	turn, flow := f.turns[id.pri.lane()], fair.Flow{Volume: id.t.env.ID, Urgent: id.pri == ahead || id.pri == repeated}
 	for more := true; more; turn.Release(flow) {
 		_ = turn.Acquire(context.Background(), flow) // the holder waits only for fetches, which end
 		more = f.startNext(id)
@@ -86,7 +86,7 @@ func (f *Fetcher) hasRoomLocked(g *fetch) bool {
 	case g.pri == demand:
 		excused := min(f.extra, int(f.timing.extra)) // after a setback, the others count against the limit
 		hasRequest := f.gets[0]-excused < f.requests || f.hasExtraLocked(g)
-		return used == 0 || hasRequest && used+wireBytes(g.n) <= f.memory/3
+		return used == 0 || hasRequest && used+wireBytes(g.n) <= f.memory/3+min(f.guessed+g.guessBuffer(), f.memory/3)
 	case f.waiting[0] > 0:
 		return false
 	}

@@ -23,7 +23,7 @@ func (p purpose) source() readcache.Source {
 		return readcache.Speculated
 	case p.pri == demand:
 		return readcache.Fetched
-	case p.pri == bulk:
+	case p.pri == repeated, p.pri == bulk:
 		return readcache.Prefetched
 	case p.pri == warming:
 		return readcache.Warmed

@@ -70,6 +70,7 @@ type Node struct {
 	pinning  sync.Mutex // makes checking and reserving pinned space one step
 	streams  streamCount
 	fetchers atomic.Uint32 // how many were made
+	starts   atomic.Int64  // calls of loadStart in progress
 
 	pool    *pool.Index
 	cleaner cleaner

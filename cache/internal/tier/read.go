@@ -69,6 +69,7 @@ func (t *Tier) Start(ctx context.Context, r *Request, off, n int64) (complete bo
 	if missed > 0 {
 		t.misses.Add(missed)
 		t.cachedSteps.Store(0)
+		t.cachedReads.Store(0)
 	}
 	return missed == 0
 }
@@ -81,7 +82,8 @@ func (t *Tier) observe(r *Request, off, n int64) {
 	now, guessed := time.Now(), t.goodGuesses()
 	var from, ahead int64
 	t.hostMu.Lock()
-	if guessed > 0 {
+	if t.cachedReads.Add(1); guessed > 0 {
+		t.cachedReads.Store(0)
 		t.credit.earn(guessed)
 	}
 	run := t.ahead.Follow(off, n)

@@ -20,9 +20,14 @@ const minReadAhead = 4 << 20
 // is cached. After so many steps in a row that were, its read-ahead rests until a read misses.
 const cachedStepsToRest = 32
 
+// After so many reads in a row that needed neither the bucket nor a guess, a short run is probably a
+// cached file, and what follows it is not wanted.
+const cachedReadsToRest = 16
+
 // nextAheadLocked returns the range that a reader will ask for next, after run bytes in sequence.
 func (t *Tier) nextAheadLocked(run int64) (from, n int64) {
-	if t.cachedSteps.Load() >= cachedStepsToRest {
+	shortAndCached := run < minReadAhead && t.cachedReads.Load() > cachedReadsToRest
+	if shortAndCached || t.cachedSteps.Load() >= cachedStepsToRest {
 		return 0, 0
 	}
 	// Fetched data must not be evicted before it is read.
@@ -56,8 +61,10 @@ func (t *Tier) readAhead(from, n int64) {
 					job = meter.Read
 				}
 				t.spend(t.load(meter.WithJob(t.env.Ctx, job), parts, ahead).bytes)
-			} else if t.image() != nil {
-				t.cachedSteps.Add(1)
+			} else if t.image() != nil && t.cachedSteps.Add(1) >= cachedStepsToRest {
+				t.hostMu.Lock()
+				t.ahead = readcache.Readahead{} // its windows would be out of date afterwards
+				t.hostMu.Unlock()
 			}
 		}
 	})
@@ -108,7 +115,7 @@ func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *r
 			wants = append(wants, want{part: x})
 		}
 	}
-	return t.fetcher.submit(t, meter.JobOf(meter.WithDefaultJob(ctx, meter.Read)), wants, pri, pri == ahead || pri == listed)
+	return t.fetcher.submit(t, meter.JobOf(meter.WithDefaultJob(ctx, meter.Read)), wants, pri, pri < bulk)
 }
 
 // streamCount divides the disk space for read-ahead among the sequential readers of all volumes.

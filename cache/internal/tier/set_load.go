@@ -30,15 +30,15 @@ type setPass struct {
 	left     [sections]workingset.Runs
 	onceRoom int64 // bytes for starts and recent lines
 	lacksHot bool  // hot lines were left out
+	repeated bool  // a host is reading the lines again, which makes them hot
 }
 
 // newPass lets the lines that are not hot fill the free space, or the volume's share of a full cache.
 func (t *Tier) newPass(l workingset.List) setPass {
 	usage := t.node.Usage()
-	_, share := t.disk.ColdShare()
 	return setPass{
 		left:     [sections]workingset.Runs{workingset.RunsOf(slices.Concat(l.Starts...)), l.Hot, workingset.RunsOf(l.Recent)},
-		onceRoom: max(share, usage.Capacity-usage.Used),
+		onceRoom: max(t.disk.ColdShare(), usage.Capacity-usage.Used),
 	}
 }
 
@@ -60,6 +60,9 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	lines, rest := p.left[section].Cut(stepLines)
 	if section == hotLines {
 		pri, room = t.rankHot(lines)
+	} else if p.repeated {
+		t.rankHot(lines)
+		pri = repeated
 	}
 	plan, err := t.planLines(ctx, lines, pri == warming, room, budget)
 	if err != nil {
@@ -153,12 +156,17 @@ func (t *Tier) finish(ctx context.Context, p *setPass) (err error) {
 	return err
 }
 
-// loadStart loads a start that a host is repeating. The host would fetch all of it anyway, so it may
-// take more than an equal share of the cache, and does not wait for other volumes' lists.
+// loadStart loads a start that a host is repeating. The host would fetch all of it anyway, so it does not
+// wait for other volumes' lists, and shares the cache only with other starts.
 func (t *Tier) loadStart(lines []uint32) {
 	ctx, p := meter.WithJob(t.env.Ctx, meter.Read), t.newPass(workingset.List{Starts: [][]uint32{lines}})
-	cold, _ := t.disk.ColdShare()
-	p.onceRoom = max(p.onceRoom, cold/2)
+	usage := t.node.Usage()
+	room := (usage.Capacity - usage.Pinned) * 3 / 5
+	if int64(len(lines))*lineBytes > room { // for this cache, it is a scan
+		return
+	}
+	p.repeated, p.onceRoom = true, room/t.node.starts.Add(1)
+	defer t.node.starts.Add(-1)
 	for err := error(nil); err == nil && !p.done(); { // after an error, the host's reads fetch the rest
 		_, err = t.step(ctx, &p, unlimited)
 	}

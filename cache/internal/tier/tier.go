@@ -59,6 +59,7 @@ type Tier struct {
 	reader       atomic.Value // the meter.Job of the last miss, for which read-ahead also counts
 
 	cachedSteps atomic.Int32 // see cachedStepsToRest
+	cachedReads atomic.Int64 // see cachedReadsToRest
 	awaited     atomic.Int64 // bytes of the reads that wait for the bucket
 	egress      atomic.Pointer[egress]
 	set         workingSet
