@@ -39,6 +39,11 @@ func (s *State) RequireLevel6(feature string) error {
 	return s.requireLevel(meta.LevelFormat6, feature)
 }
 
+// RequireLevel7 returns ErrUpgrade, naming the feature, below format level 7.
+func (s *State) RequireLevel7(feature string) error {
+	return s.requireLevel(meta.LevelFormat7, feature)
+}
+
 func (s *State) requireLevel(level uint8, feature string) error {
 	if s.Level >= level {
 		return nil
