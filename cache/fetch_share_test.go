@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -96,16 +97,27 @@ type crowdedBucket struct {
 	objectstore.Bucket
 	answer func(inFlight int64) (time.Duration, error)
 
-	inFlight, most, refused atomic.Int64
+	most, refused atomic.Int64
+
+	mu   sync.Mutex
+	ends []time.Time
+}
+
+// begin does not count the GETs that end at this instant, whose goroutines may run in any order.
+func (b *crowdedBucket) begin() (time.Duration, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.ends = slices.DeleteFunc(b.ends, func(end time.Time) bool { return !end.After(time.Now()) })
+	n := int64(len(b.ends)) + 1
+	b.most.Store(max(b.most.Load(), n))
+	delay, err := b.answer(n)
+	b.ends = append(b.ends, time.Now().Add(delay))
+	return delay, err
 }
 
 func (b *crowdedBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	if off > 0 {
-		n := b.inFlight.Add(1)
-		defer b.inFlight.Add(-1)
-		for most := b.most.Load(); n > most && !b.most.CompareAndSwap(most, n); most = b.most.Load() {
-		}
-		delay, err := b.answer(n)
+		delay, err := b.begin()
 		if err = cmp.Or(backoff.Sleep(ctx, delay), err); err != nil {
 			b.refused.Add(1)
 			return 0, errors.Join(objectstore.ErrTransient, err)

@@ -61,6 +61,7 @@ type Fetcher struct {
 	room     sync.Cond // a queued fetch may be able to start, or may have ended
 	gets     [2]int    // in flight, by lane
 	extra    int       // of the demand fetches in flight
+	retries  int       // GETs of retryPart in flight
 	buffers  [2]int64  // bytes in use, by lane
 	guessed  int64     // the part of buffers[0] that only guesses need
 	failures int       // in a row

@@ -75,6 +75,15 @@ func (f *Fetcher) startNext(id queueID) (more bool) {
 	return false
 }
 
+// countRetry counts the start of a retry, or its end. Otherwise each refused fetch would make room for a
+// new one, while its retry keeps the store busy.
+func (f *Fetcher) countRetry(n int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.retries += n
+	f.room.Broadcast()
+}
+
 // hasExtraLocked reports whether a fetch may run beyond the bucket's limit.
 func (f *Fetcher) hasExtraLocked(g *fetch) bool {
 	return g.pri == demand && g.n*volumelog.MaxFrameBytes <= fair.SmallReadBytes && f.extra < int(f.timing.extra)
@@ -85,7 +94,7 @@ func (f *Fetcher) hasRoomLocked(g *fetch) bool {
 	switch {
 	case g.pri == demand:
 		excused := min(f.extra, int(f.timing.extra)) // after a setback, the others count against the limit
-		hasRequest := f.gets[0]-excused < f.requests || f.hasExtraLocked(g)
+		hasRequest := f.gets[0]+f.retries-excused < f.requests || f.hasExtraLocked(g)
 		return used == 0 || hasRequest && used+wireBytes(g.n) <= f.memory/3+min(f.guessed+g.guessBuffer(), f.memory/3)
 	case f.waiting[0] > 0:
 		return false

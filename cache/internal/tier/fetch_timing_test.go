@@ -19,3 +19,26 @@ func TestReadAheadFollowsLatency(t *testing.T) {
 		}
 	}
 }
+
+func TestRetriesCountAgainstTheLimit(t *testing.T) {
+	f := (&Node{opt: Options{BucketRequests: 32, MemoryBytes: 128 << 20}}).NewFetcher()
+	f.gets[0], f.buffers[0] = 24, 24*wireBytes(1)
+	for _, retries := range []int{8, -1} {
+		if f.countRetry(retries); f.hasRoomLocked(&fetch{n: 1}) != (retries < 0) {
+			t.Errorf("wrong answer with 24 fetches and %d retries", f.retries)
+		}
+	}
+}
+
+func TestRegionAroundAMissFollowsTheLink(t *testing.T) {
+	var timing fetchTiming
+	for _, c := range []struct{ mbits, want int64 }{{1000, maxAround}, {10, minAround}, {100, aroundBytes}} {
+		for range 8 {
+			bytes := max(timing.around, minAround)
+			timing.adaptAround(bytes, 30*time.Millisecond+time.Duration(bytes*8/c.mbits)*time.Microsecond)
+		}
+		if got := max(timing.around, minAround); got != c.want {
+			t.Errorf("%d bytes at %d Mbit/s, want %d", got, c.mbits, c.want)
+		}
+	}
+}

@@ -214,6 +214,8 @@ func (t *Tier) retryPart(ctx context.Context, x *extent.Extent, into []byte) err
 	get := func(ctx context.Context, frame []byte) (int, error) {
 		wire := wires[0].Get().(*[]byte)
 		defer wires[0].Put(wire)
+		t.fetcher.countRetry(1)
+		defer t.fetcher.countRetry(-1)
 		got, err := t.home.ReadFrames(ctx, loc, 1, *wire)
 		if err == nil {
 			t.home.Gate.Reached()
