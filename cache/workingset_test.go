@@ -198,3 +198,34 @@ func TestChangingWorkingSetIsWarmedWithinTheAllowance(t *testing.T) {
 		}
 	})
 }
+
+func TestWorkingSetThatDoesNotFitIsFetchedOnce(t *testing.T) {
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		_, v := s.booted(0)
+		n := s.node(3 << 20)
+		f := n.follow(v.ID())
+		var first int64
+		for i := range 3 {
+			succeed(t, f.CatchUp(t.Context()))
+			n.tier.Memory.DropVolume(v.ID())
+			if n.warm(f, v.WorkingSetRevision()); i == 0 {
+				first = n.fetched()
+			}
+		}
+		if first == 0 || n.fetched() != first {
+			t.Errorf("one pass fetched %d bytes, and three %d", first, n.fetched())
+		}
+	})
+}
+
+func TestPrefetchedDataIsListed(t *testing.T) {
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		v := s.node(0).restore(s.disk(wholeSmallGuest, 0))
+		succeed(t, v.StartPrefetch())
+		time.Sleep(30 * time.Second)
+		n := s.node(0)
+		v = n.restore(v.ID())
+		time.Sleep(time.Second)
+		n.play(v, wholeSmallGuest).want(t, "after a restore", 0, 0)
+	})
+}

@@ -124,7 +124,7 @@ func serveHotLists(c net.Conn, volumes []*cache.Volume) {
 		}
 		var l hotList
 		if v := byID[req.Volume]; v != nil && req.Cursor == revisionCursor {
-			if revision := v.WorkingSetRevision(); revision != 0 {
+			if revision := v.WorkingSetRevision(); revision != 0 || v.HotBytes() > 0 { // a move must not wait for a list that no read will cause
 				l.lines = []uint32{uint32(revision), uint32(revision >> 32)}
 			}
 		} else if v != nil {

@@ -134,6 +134,8 @@ func (t *Tier) prefetchLoop(ctx context.Context, delay time.Duration) {
 		})
 		if err == nil {
 			retry.Reset()
+			t.set.prefetched.Store(true)
+			t.set.saver.Wake()
 		}
 		delay = max(refillPause, retry.Next(), time.Since(began))
 	}

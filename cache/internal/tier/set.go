@@ -34,6 +34,7 @@ type workingSet struct {
 	reading       work.Turnstile // held while the owner reads the list
 	saver, loader work.Task
 	wantsOrigin   atomic.Bool // a clone without a known start is starting
+	prefetched    atomic.Bool // data has become hot without a read
 	replica       replicaSet
 }
 

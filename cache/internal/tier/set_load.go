@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -33,13 +34,27 @@ type setPass struct {
 	repeated bool  // a host is reading the lines again, which makes them hot
 }
 
-// newPass lets the lines that are not hot fill the free space, or the volume's share of a full cache.
+// newPass lets the lines that are not hot fill the free space, or most of the volume's share of a full
+// cache. Those that are cached count against the share, or each pass would evict what the last has loaded.
 func (t *Tier) newPass(l workingset.List) setPass {
-	usage := t.node.Usage()
-	return setPass{
-		left:     [sections]workingset.Runs{workingset.RunsOf(slices.Concat(l.Starts...)), l.Hot, workingset.RunsOf(l.Recent)},
-		onceRoom: max(t.disk.ColdShare(), usage.Capacity-usage.Used),
+	starts, usage, share := slices.Concat(l.Starts...), t.node.Usage(), t.disk.ColdShare()*3/4
+	lines := workingset.SetOf(starts, l.Recent)
+	for _, disk := range t.disks() {
+		for line := range lines {
+			if start := uint64(line) * readcache.LineSectors; disk.HasLine(start) && !disk.IsHot(start) {
+				share -= lineBytes
+			}
+		}
 	}
+	return setPass{
+		left:     [sections]workingset.Runs{workingset.RunsOf(starts), l.Hot, workingset.RunsOf(l.Recent)},
+		onceRoom: max(share, usage.Capacity-usage.Used),
+	}
+}
+
+// disks returns the places of the volume's own and inherited data.
+func (t *Tier) disks() []*readcache.DiskVolume {
+	return slices.Compact([]*readcache.DiskVolume{t.disk, t.sharedDisk()})
 }
 
 // section returns the section of the next step, or -1.
@@ -70,7 +85,10 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	}
 	t.move(ctx, plan.pooled, readcache.Warmed)
 	req := t.load(ctx, plan.missing, pri)
-	if err = req.wait(ctx); err != nil && !home.IsUnreadable(err) {
+	if err = req.wait(ctx); errors.Is(err, errNotCached) { // a retry would download it all again
+		*p = setPass{}
+		return req.bytes, nil
+	} else if err != nil && !home.IsUnreadable(err) {
 		return 0, err
 	}
 	t.Settle(ctx) // the next step must see how much room is left
@@ -89,7 +107,7 @@ func (t *Tier) rankHot(lines []uint32) (priority, int64) {
 	if owned {
 		rank = (*readcache.DiskVolume).Protect
 	}
-	for _, disk := range slices.Compact([]*readcache.DiskVolume{t.disk, t.sharedDisk()}) {
+	for _, disk := range t.disks() {
 		for _, line := range lines {
 			rank(disk, uint64(line)*readcache.LineSectors, readcache.LineSectors)
 		}

@@ -45,7 +45,7 @@ func (j *saveJob) Next(now time.Time) time.Time {
 	j.t.hostMu.Lock()
 	active := j.t.recorder.Active()
 	j.t.hostMu.Unlock()
-	if !active {
+	if !active && !j.t.set.prefetched.Load() {
 		return j.due
 	}
 	if j.tick.IsZero() {
@@ -80,6 +80,7 @@ func (j *saveJob) collect(now time.Time) {
 	once := int64(t.recordedLocked().OnceLines()) * lineBytes
 	t.hostMu.Unlock()
 	t.set.onceBytes.Store(once)
+	t.set.prefetched.Store(false)
 	j.tick, j.news.Lines = time.Time{}, j.news.Lines+news.Lines
 	if news.Start != nil {
 		j.news.Start = news.Start

@@ -81,12 +81,15 @@ func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err err
 	if err != nil {
 		return false, err
 	}
-	if r.pass.done() {
-		if repeat := r.pass.lacksHot && time.Now().After(r.repeatAt); !r.stale.Swap(false) && !repeat {
-			return false, nil
-		}
+	switch {
+	case !r.pass.done():
+	case r.stale.Swap(false):
 		t.Settle(ctx) // overwritten lines must count as missing
 		r.pass = t.newPass(set.List)
+	case r.pass.lacksHot && time.Now().After(r.repeatAt):
+		r.pass = t.newPass(workingset.List{Hot: set.Hot})
+	default:
+		return false, nil
 	}
 	for total := int64(0); !r.pass.done(); {
 		if total >= warmBytes {
