@@ -17,6 +17,7 @@
 # make bench   I/O beside tgt and the last release, in about 17 minutes; BENCHFLAGS=-help lists the options
 # make figures measures and rewrites the figures in the manual and the README
 # make reference-site  simulates the reference site, and rewrites its bill there, in about an hour
+# make reference-reads only its reads, in about four minutes
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
@@ -130,7 +131,10 @@ FIGURES ?= bin/figures/$(shell git rev-parse --short HEAD)
 figures: build
 	$(BENCH) -figures $(FIGURES) $(BENCHFLAGS)
 
-.PHONY: reference-site
+.PHONY: reference-site reference-reads
+reference-reads:
+	ISERGATE_SOAK=1 go test -v -timeout 0 -run 'ReferenceSiteReads|ManualHasTheReferenceSite' ./cache/internal/modeltest -rewrite
+
 reference-site:
 	ISERGATE_SOAK=1 go test -v -timeout 0 -run ReferenceSite ./cache/internal/modeltest -rewrite
 

@@ -29,10 +29,11 @@ func (t *traffic) add(u traffic) {
 	t.downloaded, t.uploaded, t.maps, t.parts = t.downloaded+u.downloaded, t.uploaded+u.uploaded, t.maps+u.maps, t.parts+u.parts
 }
 
-// purpose is the job of a request, and whether its key belongs to a volume.
+// purpose is the job of a request, and whether its key belongs to a volume or to a working set.
 type purpose struct {
 	job    jobs.Job
 	volume bool
+	list   bool
 }
 
 // meter is a bucket without faults or latency that counts what a provider would bill.
@@ -77,7 +78,7 @@ func (m *meter) take() (t traffic) {
 func (m *meter) count(ctx context.Context, key string, t traffic) {
 	m.counting.Lock()
 	defer m.counting.Unlock()
-	p := purpose{jobs.JobOf(ctx), strings.HasPrefix(key, "volumes/")}
+	p := purpose{jobs.JobOf(ctx), strings.HasPrefix(key, "volumes/"), strings.HasPrefix(key, "working-sets/")}
 	t.requests = 1
 	t.add(m.counted[p])
 	stored, _ := m.size()

@@ -114,7 +114,7 @@ type billRow struct {
 	rates
 }
 
-func (m measurements) bill(s *setup) (rows []billRow, total rates) {
+func (m measurements) bill(s *setup, reads siteReads) (rows []billRow, total rates) {
 	stored, idle := m.storage(s), m[idleNode.String()]
 	rows = []billRow{{"Storage, first bucket", rates{stored: stored[0]}}, {"Storage, mirror", rates{stored: stored[1]}}}
 	for _, line := range []struct {
@@ -137,6 +137,8 @@ func (m measurements) bill(s *setup) (rows []billRow, total rates) {
 		}
 		rows = append(rows, billRow{line.name, sum})
 	}
+	misses, warming := reads.ofSite(s)
+	rows = append(rows, billRow{"Hosts' cache misses", misses}, billRow{"Working sets: lists and warming", warming})
 	for _, row := range rows {
 		total = total.plus(1, row.rates)
 	}
@@ -195,7 +197,7 @@ func table(rows ...[]string) string {
 }
 
 // sections returns the generated parts of the manual, by name.
-func (m measurements) sections() map[string]string {
+func (m measurements) sections(reads siteReads) map[string]string {
 	count, size, daily := siteTotals()
 	disks := [][]string{{"Disk", "Count", "Size", "Written a day", "Writes"}}
 	for _, d := range refsite.Disks {
@@ -203,8 +205,8 @@ func (m measurements) sections() map[string]string {
 	}
 	disks = append(disks, []string{"All", fmt.Sprint(count), sizeText(size), sizeText(daily), ""})
 
-	paid, paidTotal := m.bill(onAWS)
-	free, freeTotal := m.bill(noEgress)
+	paid, paidTotal := m.bill(onAWS, reads)
+	free, freeTotal := m.bill(noEgress, reads)
 	heading := []string{"Extrapolated", "With egress fees", "Without"}
 	bill := [][]string{heading}
 	for i := range paid {
@@ -237,20 +239,25 @@ func (m measurements) sections() map[string]string {
 	}
 	database := m.of(refsite.Database, largeDisk, onAWS)
 	backup := size * float64(slices.Max(database.ColdBytes)) / largeDisk
+	misses, _ := reads.ofSite(onAWS)
 	return map[string]string{
+		"reads": readsTable(), "misses": reads.table(),
+		"warming": fmt.Sprintf("Lists and warming add %.1f %% to the rest of the bill with egress fees, and %.1f %% without.\n",
+			100*m.warmingShare(onAWS, reads), 100*m.warmingShare(noEgress, reads)),
 		"disks": table(disks...), "bill": table(bill...), "link": link,
 		"measured": table(measured...) + fmt.Sprintf("The first bucket holds the logging guest's objects of %.1f days at %d MiB, and of %.1f days at %d MiB.\n",
 			m.of(refsite.Logger, smallDisk, briefly).objectDays(), smallDisk>>20, m.of(refsite.Logger, largeDisk, briefly).objectDays(), largeDisk>>20),
 		"backup": fmt.Sprintf("Reading all disks once from a cold cache downloads up to %s, which costs %s with egress fees.\n", sizeText(backup), dollars(backup/gib*onAWS.prices.EgressPerGiB)),
 		"headline": fmt.Sprintf("The [reference site](docs/operate/reference-site.md) has %d disks of %s in all, with encryption, snapshots, history and a mirror.\n"+
-			"Extrapolated from simulations, its two buckets cost %s a month at the prices of Amazon S3, or %s without egress fees.\n",
-			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress)),
+			"Extrapolated from simulations, its two buckets cost %s a month at the prices of Amazon S3, or %s without egress fees.\n"+
+			"The first figure includes %s for [cache misses](docs/operate/cost.md#cache-misses). Busier hosts, or full scans inside guests, can cost far more.\n",
+			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress), monthly(misses, onAWS)),
 	}
 }
 
 // The manual's figures must follow from the stored measurements.
 func TestManualHasTheReferenceSite(t *testing.T) {
-	sections := readMeasurements(t).sections()
+	sections := readMeasurements(t).sections(storedReads(t))
 	marked := regexp.MustCompile(`(?s)(<!-- site (\w+) begin -->\n).*?(<!-- site \w+ end -->)`)
 	used := map[string]bool{}
 	for _, page := range []string{"../../../README.md", "../../../docs/operate/reference-site.md"} {

@@ -251,8 +251,8 @@ func (y *year) record(f *family, d *disk, j *job) {
 }
 
 // follow brings the replica up to date, and forgets the records that no node needs any more.
-func (y *year) follow(v *volume) {
-	m := y.replica(v)
+func (s *site) follow(v *volume) {
+	m := s.replica(v)
 	m.catchUp()
 	stored := min(v.served().member.replica.Stored(), m.valid)
 	m.replica.InBucket(stored)

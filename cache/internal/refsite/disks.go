@@ -22,8 +22,12 @@ type Disk struct {
 	Daily  int64  // bytes written a day
 	Writes string // for the manual
 
+	DailyReads int64  // bytes a day that pass the guest's page cache, without scans and boots
+	Reads      string // for the manual
+
 	burstBytes int64 // on average
 	burst      func(*Guest) []Write
+	reading    readPattern
 }
 
 // The site's disks. All clones share one template.
@@ -32,21 +36,35 @@ var (
 		Name: "Database", Count: 40, Size: 200 * gib, Daily: 4 * gib,
 		Writes:     "30 % to a journal, 35 % as 8 KiB pages in a fifth of the disk, 35 % as 256 KiB pieces anywhere",
 		burstBytes: 241 * kib, burst: (*Guest).database,
+
+		DailyReads: 8 * gib,
+		Reads:      "8 KiB pages, 19 in 20 by popularity from the fifth that is written most. A weekly report scans the same twentieth of the disk.",
+		reading:    readPattern{piece: 8 * kib, active: 5, stray: 20, every: 7 * Day, event: (*Reader).report},
 	}
 	FileServer = &Disk{
 		Name: "File server", Count: 10, Size: 1024 * gib, Daily: 5 * gib,
 		Writes:     "Files of 2 MiB, four in five to a fifth of the disk; some are discarded",
 		burstBytes: 2*mib + Block, burst: (*Guest).fileServer,
+
+		DailyReads: 10 * gib,
+		Reads:      "Whole files of 2 MiB, four in five by popularity from the fifth that is written most. Every four weeks, a search scans another tenth of the disk.",
+		reading:    readPattern{piece: 2 * mib, active: 5, stray: 5, every: 28 * Day, event: (*Reader).search},
 	}
 	Logger = &Disk{
 		Name: "Logging guest", Count: 20, Size: 2000 * mib, Daily: int64(Day/(5*time.Second)) * Block,
 		Writes:     "4 KiB every 5 s, to a log that fills half of the disk",
 		burstBytes: Block, burst: (*Guest).logger,
+
+		Reads: "None",
 	}
 	Clone = &Disk{
 		Name: "Clone", Count: 30, Size: 40 * gib, Daily: 400 * mib,
 		Writes:     "A quarter to a log, the rest as 16 KiB pieces in a tenth of the disk",
 		burstBytes: 64 * kib, burst: (*Guest).clone,
+
+		DailyReads: 800 * mib,
+		Reads:      "16 KiB pieces, 19 in 20 by popularity from the tenth that is written most. A weekly boot replays a recording of Debian 12, which reads 55 MiB.",
+		reading:    readPattern{piece: 16 * kib, active: 10, stray: 20, every: 7 * Day, event: (*Reader).boot},
 	}
 
 	Disks = []*Disk{Database, FileServer, Logger, Clone}

@@ -1,7 +1,7 @@
 // Package refsite defines the reference site: the settings that docs/start/production.md recommends,
 // and the disks of 100 guests. Simulations, benchmarks and the manual's figures all use it.
 //
-// Every disk is encrypted and mirrored. Hosts read only cached data, and write data that does not compress.
+// Every disk is encrypted and mirrored. Its data does not compress.
 package refsite
 
 import (
