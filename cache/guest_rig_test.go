@@ -103,10 +103,11 @@ type guestSite struct {
 	t      *testing.T
 	bucket *objectstore.Mem
 	prices Prices
+	memory int64 // for the frames of a small cache, beside which the default would be a second one
 }
 
 func newGuestSite(t *testing.T) *guestSite {
-	return &guestSite{t, objectstore.NewMem(), Prices{0.023, 0.005, 0.0004, 0.09}}
+	return &guestSite{t, objectstore.NewMem(), Prices{0.023, 0.005, 0.0004, 0.09}, 32 << 20}
 }
 
 // guestNode is an engine with the default settings for reads.
@@ -125,7 +126,7 @@ func (s *guestSite) node(cacheBytes int64) *guestNode {
 	n.limited = objectstore.WithLimit(n.bucket, 32)
 	var memory int64
 	if cacheBytes > 0 && cacheBytes <= 256<<20 {
-		memory = 32 << 20 // the default would be a second cache as large as the first
+		memory = s.memory
 	}
 	var err error
 	n.Engine, err = Open(s.t.Context(), Options{

@@ -214,6 +214,7 @@ func TestGuestMissesAreEstimated(t *testing.T) {
 	testtier.System.Only(t)
 	for name, cacheBytes := range map[string]int64{"debian-boot": 32 << 20, "server-boot": 32 << 20, "ext4-tar": 64 << 20, "postgresql-pgbench": 64 << 20, "postgresql-recovery": 32 << 20} {
 		withGuests(t, func(t *testing.T, s *guestSite) {
+			s.memory = 16 << 20 // the least setting; the estimate covers only the disk
 			trace := recorded(t, name)
 			id := s.disk(trace, 0)
 			var estimates [4]float64

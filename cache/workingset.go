@@ -2,6 +2,9 @@ package cache
 
 import "context"
 
+// StoresWorkingSet reports whether the engine is at format level 7 or above.
+func (v *Volume) StoresWorkingSet() bool { return v.tier.StoresSets() }
+
 // WorkingSetRevision identifies the list of the volume's working set that its owner keeps in the bucket
 // from format level 7. It is 0 if there is none, or this node does not serve the volume. It does no I/O.
 func (v *Volume) WorkingSetRevision() uint64 { return v.tier.SetRevision() }

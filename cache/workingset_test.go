@@ -129,7 +129,7 @@ func TestWorkingSetSurvivesAnOutage(t *testing.T) {
 		n.play(n.restore(v.ID()), other)
 		time.Sleep(5 * time.Minute)
 		n.bucket.failsLists.Store(false)
-		time.Sleep(5 * time.Minute)
+		time.Sleep(15 * time.Minute)
 		n = s.node(0)
 		v = n.restore(v.ID())
 		time.Sleep(time.Second)
@@ -227,5 +227,18 @@ func TestPrefetchedDataIsListed(t *testing.T) {
 		v = n.restore(v.ID())
 		time.Sleep(time.Second)
 		n.play(v, wholeSmallGuest).want(t, "after a restore", 0, 0)
+	})
+}
+
+func TestFormerOwnerStoresNoWorkingSet(t *testing.T) {
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		former, v := s.booted(0)
+		before := v.WorkingSetRevision()
+		s.node(0).restore(v.ID())
+		former.play(v, randomLines(2, 40, smallGuest/2, smallGuest))
+		time.Sleep(10 * time.Minute)
+		if _, now, err := (volumelog.WorkingSetStore{Bucket: s.bucket, Volume: v.ID(), Keys: v.home.Keys}).Load(t.Context()); err != nil || now != before {
+			t.Errorf("revision %d has replaced %d: %v", now, before, err)
+		}
 	})
 }

@@ -15,7 +15,6 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/link"
-	"github.com/isergate/isergate/cluster/meta"
 )
 
 // WarmProtocol names the stream on which a successor asks an owner about a volume's working set. It
@@ -155,7 +154,7 @@ func (r *Replicator) warm(s *link.Stream, volumes []*cache.Volume, before map[uu
 		if w.epoch != c.Epoch {
 			w = warmth{epoch: c.Epoch}
 		}
-		if state.Level >= meta.LevelFormat7 {
+		if v.StoresWorkingSet() {
 			w.cursor = revisionCursor
 		}
 		progress[v.ID()], byOwner[c.Owner] = w, append(byOwner[c.Owner], v)

@@ -15,8 +15,13 @@ import (
 )
 
 // A replica is warm after a failover: from its journal if it saw the writes, and otherwise from the
-// owner's list of hot lines.
+// owner's working set.
 func TestFailoverIsWarm(t *testing.T) {
+	t.Run("from the owner", func(t *testing.T) { testFailoverIsWarm(t, 5) })
+	t.Run("from the bucket", func(t *testing.T) { testFailoverIsWarm(t, 7) })
+}
+
+func testFailoverIsWarm(t *testing.T, level int) {
 	inSimulatedTime(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 0))
 		f := newFleet(t, simulated, 3, 1)
@@ -69,11 +74,12 @@ func TestFailoverIsWarm(t *testing.T) {
 		f.council.successor.Store(&first.seat.id)
 		for _, m := range f.machines {
 			s, err := m.endpoint.Open(WarmProtocol)
-			if err != nil {
+			if err = cmp.Or(err, m.engine.RaiseFormatLevel(level)); err != nil {
 				t.Fatal(err)
 			}
 			m.r.KeepWarm(s, m.engine.Volumes)
 		}
+		wantWarm("at the new format level")
 		f.until("the replaced node has the hot set", func() bool {
 			return f.complete() && first.r.Warmed(v.config.ID) && at(first).CacheStatus().ResidentBytes == at(owner()).CacheStatus().ResidentBytes
 		})

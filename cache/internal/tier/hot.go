@@ -8,7 +8,7 @@ import (
 
 // HotBytes estimates the space of the volume's working set in the cache.
 func (t *Tier) HotBytes() int64 {
-	if !t.storesSets() { // successors learn only of the hot lines
+	if !t.StoresSets() { // successors learn only of the hot lines
 		return t.rereadBytes()
 	}
 	return max(t.rereadBytes(), min(t.set.onceBytes.Load(), t.Status().ResidentBytes))

@@ -38,7 +38,8 @@ type workingSet struct {
 	replica       replicaSet
 }
 
-func (t *Tier) storesSets() bool { return t.env.FormatLevel.Load() >= setLevel }
+// StoresSets reports whether the format level has working sets in the bucket.
+func (t *Tier) StoresSets() bool { return t.env.FormatLevel.Load() >= setLevel }
 
 // Schedule adds the jobs that load the working set and keep it current. The caller calls end after the term.
 func (t *Tier) Schedule(term *work.Term) (end func()) {
@@ -107,6 +108,11 @@ func (t *Tier) replaceSet(ctx context.Context, in volumelog.WorkingSetStore, old
 	}
 	err := t.atBucket(ctx, t.fetcher.lists, func(ctx context.Context) error {
 		return t.home.Uploads.Do(ctx, func(ctx context.Context) (err error) {
+			w := t.home.Writer()
+			if w == nil { // the bucket has not accepted this owner yet
+				return work.ErrOpening
+			}
+			in.Term = w.Term()
 			s.revision, err = in.Store(ctx, payload)
 			return err
 		})

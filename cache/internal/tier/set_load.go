@@ -193,7 +193,7 @@ func (t *Tier) loadStart(lines []uint32) {
 // loadSet loads the owner's working set in place of a whole volume, and reports whether there is one.
 func (t *Tier) loadSet(ctx context.Context) (found bool, err error) {
 	var stored storedSet
-	if t.storesSets() && t.env.Serving() == nil {
+	if t.StoresSets() && t.env.Serving() == nil {
 		if stored, err = t.adoptSet(ctx); err != nil {
 			return false, err
 		}
@@ -216,13 +216,13 @@ type loadJob struct {
 }
 
 func newLoadJob(t *Tier) *loadJob {
-	return &loadJob{t: t, retry: backoff.New(work.RetryFirst, time.Minute), notBefore: time.Now()}
+	return &loadJob{t: t, retry: backoff.New(work.RetryFirst, 15*time.Minute), notBefore: time.Now()}
 }
 
 // Next implements work.Job.
 func (j *loadJob) Next(time.Time) time.Time {
 	t := j.t
-	if hasWork := t.set.loading.Load() || t.set.wantsOrigin.Load(); hasWork && t.storesSets() && t.env.Stopped() == nil {
+	if hasWork := t.set.loading.Load() || t.set.wantsOrigin.Load(); hasWork && t.StoresSets() && t.env.Stopped() == nil {
 		return j.notBefore
 	}
 	return time.Time{}

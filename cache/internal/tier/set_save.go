@@ -2,12 +2,15 @@ package tier
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"golang.org/x/time/rate"
 
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 const (
@@ -34,6 +37,7 @@ type saveJob struct {
 	hot, missed int64 // bytes at that time
 
 	sharesUntil time.Time
+	fenced      bool // the volume has a newer owner
 }
 
 func newSaveJob(t *Tier) *saveJob {
@@ -59,14 +63,18 @@ func (j *saveJob) Run(ctx context.Context) {
 	t, now := j.t, time.Now()
 	j.collect(now)
 	switch {
-	case !t.storesSets() || t.env.Serving() != nil:
+	case j.fenced || !t.StoresSets() || t.env.Serving() != nil:
 		j.due = time.Time{}
 	case j.due.IsZero() || now.Before(j.due):
 	case !j.limit.AllowN(now, 1):
 		j.due = now.Add(saveEvery)
 	default:
-		if err := j.save(meter.WithJob(ctx, meter.Warm)); err != nil {
-			t.env.Log.Debug("working set not stored", "err", err)
+		if err := j.save(meter.WithJob(ctx, meter.Warm)); errors.Is(err, volumelog.ErrFenced) {
+			j.fenced = true
+		} else if err != nil {
+			if ctx.Err() == nil && !work.Unreachable(err) {
+				t.env.Log.Warn("cannot store the working set", "err", err)
+			}
 			j.due = time.Now().Add(time.Minute)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
 )
 
@@ -29,7 +28,7 @@ func (h *hotScanner) expire() {
 }
 
 func (h *hotScanner) scan(state *catalog.State, source Source) hotSets {
-	if state.Level >= meta.LevelFormat7 {
+	if state.RequireLevel7("working sets") == nil {
 		return nil
 	}
 	h.mu.Lock()
