@@ -18,7 +18,8 @@ func (c *cli) volumePrefetch() *cobra.Command {
 		Use: "prefetch NAME", Short: "Load a volume into the read cache", Args: cobra.ExactArgs(1),
 		Long: `Load a volume into its owner's read cache, and show the progress. The prefetch continues if this
 command is interrupted. The data may be evicted later, unless the volume is pinned with
-"isergate volume set NAME --cache pinned".`,
+"isergate volume set NAME --cache pinned". If the volume does not fit, only its working set is
+loaded, and the command fails.`,
 	}
 	cmd.Flags().BoolVar(&wait, "wait", true, "stop waiting after this long, with exit code 1; the prefetch continues")
 	cmd.Flags().BoolVar(&noWait, "no-wait", false, `return at once; "volume show" reports the progress`)
