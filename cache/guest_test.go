@@ -212,7 +212,8 @@ func TestGuestsOfOtherKinds(t *testing.T) {
 // The estimate is for a lasting workload, so two replays fill the cache first.
 func TestGuestMissesAreEstimated(t *testing.T) {
 	testtier.System.Only(t)
-	for name, cacheBytes := range map[string]int64{"debian-boot": 32 << 20, "server-boot": 32 << 20, "ext4-tar": 64 << 20, "postgresql-pgbench": 64 << 20, "postgresql-recovery": 32 << 20} {
+	const cacheBytes = 64 << 20 // the least setting; each trace exceeds it
+	for _, name := range []string{"server-boot", "ext4-tar", "postgresql-pgbench", "postgresql-recovery", "btrfs-sqlite"} {
 		withGuests(t, func(t *testing.T, s *guestSite) {
 			s.memory = 16 << 20 // the least setting; the estimate covers only the disk
 			trace := recorded(t, name)

@@ -77,7 +77,7 @@ func (o readOutcome) check(t *testing.T, r trial) {
 		t.Error("want misses, warming and lists")
 	}
 	engineDays, set := float64(o.DiskDays)*float64(readStep)/float64(readBatch), o.setBytes(1)
-	if limit := engineDays*r.allowance(set) + 2*(allowanceBurst+set); float64(o.Warming.Down) > limit {
+	if limit := engineDays*r.allowance(set) + 2*(allowanceBurst+set)*r.allowance(0)/allowanceBytes; float64(o.Warming.Down) > limit {
 		t.Errorf("the two successors downloaded %d bytes, but the bill assumes at most %.0f", o.Warming.Down, limit)
 	}
 }

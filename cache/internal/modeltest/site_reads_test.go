@@ -2,7 +2,6 @@ package modeltest
 
 import (
 	"fmt"
-	"math"
 	"testing"
 
 	"github.com/isergate/isergate/cache/internal/refsite"
@@ -26,7 +25,7 @@ const maxWarmingShare = 0.05
 // allowance returns what a successor may download in a day for a working set of some bytes.
 func (s *setup) allowance(setBytes float64) float64 {
 	if s.prices.EgressPerGiB == 0 {
-		return math.Inf(1)
+		return 4 * onAWS.allowance(setBytes)
 	}
 	return allowanceBytes + setBytes/allowanceDays
 }
@@ -75,10 +74,8 @@ func (m measurements) warmingShare(s *setup, reads siteReads) float64 {
 	return price(warming) / (price(total) - price(warming))
 }
 
-// checkWarmingShare omits the bill without egress fees. Warming has no allowance there, and its requests
-// exceed the limit, as the manual states.
 func checkWarmingShare(t *testing.T, reads siteReads) {
-	for _, s := range []*setup{onAWS} {
+	for _, s := range []*setup{onAWS, noEgress} {
 		share := readMeasurements(t).warmingShare(s, reads)
 		if t.Logf("%s: lists and warming add %.1f %%", s.name, 100*share); !(share <= maxWarmingShare) {
 			t.Errorf("want at most %v %%", 100*maxWarmingShare)

@@ -3,7 +3,6 @@ package tier
 import (
 	"bytes"
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -177,5 +176,5 @@ func (t *Tier) onceLines() workingset.Set {
 	if s := t.set.replica.stored.Load(); s != nil && t.env.In(work.Standby) {
 		l = s.List
 	}
-	return workingset.SetOf(slices.Concat(l.Starts...), l.Recent)
+	return l.Once()
 }

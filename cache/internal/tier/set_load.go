@@ -38,7 +38,7 @@ type setPass struct {
 // cache. Those that are cached count against the share, or each pass would evict what the last has loaded.
 func (t *Tier) newPass(l workingset.List) setPass {
 	starts, usage, share := slices.Concat(l.Starts...), t.node.Usage(), t.disk.ColdShare()*3/4
-	lines := workingset.SetOf(starts, l.Recent)
+	lines := l.Once()
 	for _, disk := range t.disks() {
 		for line := range lines {
 			if start := uint64(line) * readcache.LineSectors; disk.HasLine(start) && !disk.IsHot(start) {
@@ -78,6 +78,9 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	} else if p.repeated {
 		t.rankHot(lines)
 		pri = repeated
+	}
+	if room <= 0 && t.env.Replicated { // partly cached lines are about to be evicted
+		budget = 0
 	}
 	plan, err := t.planLines(ctx, lines, pri == warming, room, budget)
 	if err != nil {

@@ -2,11 +2,13 @@ package tier
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/internal/workingset"
+	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/meter"
 )
@@ -22,6 +24,8 @@ const (
 	// a replica downloads its size once in allowancePeriod, and dailyAllowance more.
 	allowancePeriod = 60 * 24 * time.Hour
 	dailyAllowance  = 128 << 20
+	// freeAllowance multiplies both where downloads are free. They still take requests and the link.
+	freeAllowance = 4
 
 	// lateSet is how long an announced list counts as being on its way to a mirror.
 	lateSet = time.Minute
@@ -38,11 +42,12 @@ type replicaSet struct {
 	announcedAt time.Time
 	readAt      time.Time // when to look for the announced list; zero once it is found
 	pass        setPass
-	repeatAt    time.Time // of a pass that has left hot lines out
+	passed      workingset.List // of the last whole pass
+	repeatAt    time.Time       // of a pass that has left hot lines out
 	allowance   allowance
 }
 
-// allowance limits a replica's paid downloads.
+// allowance limits a replica's downloads.
 type allowance struct {
 	used int64
 	at   time.Time // of used; zero until the first pass is done
@@ -85,7 +90,7 @@ func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err err
 	case !r.pass.done():
 	case r.stale.Swap(false):
 		t.Settle(ctx) // overwritten lines must count as missing
-		r.pass = t.newPass(set.List)
+		r.pass, r.passed = t.newPass(t.withoutEvicted(set.List, r.passed)), set.List
 	case r.pass.lacksHot && time.Now().After(r.repeatAt):
 		r.pass = t.newPass(workingset.List{Hot: set.Hot})
 	default:
@@ -112,15 +117,35 @@ func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err err
 	return r.stale.Load(), nil
 }
 
+// withoutEvicted leaves out the starts and recent lines that an earlier list had too, if a full cache has
+// not kept them. It would only evict them again.
+func (t *Tier) withoutEvicted(l, earlier workingset.List) workingset.List {
+	if usage := t.node.Usage(); usage.Used < usage.Capacity/8*7 {
+		return l
+	}
+	tried, shared := earlier.Once(), t.sharedDisk()
+	evicted := func(line uint32) bool {
+		start := uint64(line) * readcache.LineSectors
+		return tried[line] && !t.disk.HasLine(start) && !shared.HasLine(start)
+	}
+	l.Starts = [][]uint32{slices.DeleteFunc(slices.Concat(l.Starts...), evicted)}
+	l.Recent = slices.DeleteFunc(slices.Clone(l.Recent), evicted)
+	return l
+}
+
 // warmStep is step within the allowance.
 func (t *Tier) warmStep(ctx context.Context, set *storedSet) (fetched int64, err error) {
 	r := &t.set.replica
 	section := r.pass.section()
-	if metered := t.env.Replicated || section == recentLines; !metered || t.freeDownloads() {
+	if metered := t.env.Replicated || section == recentLines; !metered {
 		return t.step(ctx, &r.pass, unlimited)
 	}
 	fetched, err = t.step(ctx, &r.pass, r.allowance.left(set.Bytes(), section))
-	r.allowance.used += fetched
+	if t.freeDownloads() {
+		r.allowance.used += fetched / freeAllowance
+	} else {
+		r.allowance.used += fetched
+	}
 	return fetched, err
 }
 

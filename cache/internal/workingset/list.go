@@ -27,6 +27,9 @@ type List struct {
 	Recent []uint32   // the latest other reads, without scans
 }
 
+// Once returns the lines of the starts and the recent reads.
+func (l List) Once() Set { return SetOf(append([][]uint32{l.Recent}, l.Starts...)...) }
+
 // OnceLines returns the number of lines in the starts and the recent reads.
 func (l List) OnceLines() int {
 	n := len(l.Recent)

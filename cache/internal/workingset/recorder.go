@@ -10,6 +10,8 @@ const (
 	TickEvery = 10 * time.Second
 	// ScanBytes is the length beyond which a sequential run of reads is a scan.
 	ScanBytes = 32 << 20
+	// maxStartRun takes its place in a start, which may read a large initrd.
+	maxStartRun = 128 << 20
 
 	maxBurst  = 5 * time.Minute
 	lullLines = 16 // fewer new lines between two ticks are a lull
@@ -50,6 +52,7 @@ type burst struct {
 	isStart   bool
 	listed    int        // how many lines of a start are in the list already
 	starts    [][]uint32 // the list's starts with those lines
+	inLongRun bool       // the last read may yet prove to be part of a scan
 	overflows bool
 	afterScan bool // it continues a burst that has overflowed
 }
@@ -96,14 +99,7 @@ func (r *Recorder) Read(now time.Time, off, n, run int64) (began bool) {
 		b.began, began = now, true
 	}
 	r.lastRead = now
-	first, last := uint32(off/LineBytes), uint32((off+n-1)/LineBytes)
-	if run <= ScanBytes {
-		for line := first; line <= last; line++ {
-			b.add(line)
-		}
-	} else if from := uint32(max(off+n-run, 0) / LineBytes); run <= 2*ScanBytes && b.seen[from+ScanBytes/LineBytes/2] {
-		b.remove(from, last) // the beginning of the scan
-	}
+	b.read(off, n, run)
 	return began
 }
 
@@ -123,6 +119,21 @@ func (r *Recorder) open(now time.Time) (began bool) {
 }
 
 func (b *burst) isProvenStart() bool { return b.isStart && len(b.lines) >= minStartLines }
+
+// read adds the lines of a read, or removes those of its run once that turns out to be a scan.
+func (b *burst) read(off, n, run int64) {
+	from, last, limit := uint32(max(off+n-run, 0)/LineBytes), uint32((off+n-1)/LineBytes), int64(ScanBytes)
+	if b.isStart && from >= minStartLines { // a backup would begin at the disk's beginning
+		limit = maxStartRun
+	}
+	if b.inLongRun = run > minStartLines*LineBytes; run <= limit {
+		for line := uint32(off / LineBytes); line <= last; line++ {
+			b.add(line)
+		}
+	} else if run <= 2*limit && b.seen[from+uint32(limit/LineBytes/2)] {
+		b.remove(from, last)
+	}
+}
 
 func (b *burst) add(line uint32) {
 	limit := maxRecentLines
@@ -158,6 +169,7 @@ func (r *Recorder) Tick(now time.Time) (news News) {
 	b := &r.burst
 	age, lull := now.Sub(b.began), b.growth < lullLines
 	b.growth = 0
+	grown := len(b.lines) >= b.listed*3/2 && !b.inLongRun
 	if age >= startProbation {
 		b.isStart = b.isProvenStart()
 	}
@@ -168,7 +180,7 @@ func (r *Recorder) Tick(now time.Time) (news News) {
 		b.began, b.afterScan = now, scan
 	case age >= maxBurst, lull && !b.isStart:
 		r.endBurst()
-	case lull && b.isProvenStart():
+	case lull && b.isProvenStart(), grown && b.isProvenStart():
 		r.listStart()
 	}
 	news, r.news = r.news, News{}

@@ -110,3 +110,15 @@ func TestScansAreLeftOut(t *testing.T) {
 		t.Errorf("%d recent lines; active: %v", len(h.Recent()), h.Active())
 	}
 }
+
+func TestBusyStartWithALargeInitrdIsListed(t *testing.T) {
+	h := newHost()
+	h.read(0)
+	for run := int64(1 << 20); run <= 80<<20; run += 1 << 20 {
+		h.Read(h.now, 1<<30+run, 1<<20, run)
+	}
+	h.read(9)
+	if news := h.Tick(h.now.Add(TickEvery)); len(news.Start) != 2+80<<20/LineBytes {
+		t.Errorf("%d lines are listed", len(news.Start))
+	}
+}
