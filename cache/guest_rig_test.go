@@ -20,6 +20,7 @@ import (
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/blocktrace"
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -36,6 +37,7 @@ type linkedBucket struct {
 	objectstore.Bucket
 	gets, listRequests     atomic.Int64
 	hidesLists, failsLists atomic.Bool
+	lastCharge             atomic.Value // of a ranged GET
 
 	mu       sync.Mutex
 	linkFree time.Time
@@ -63,6 +65,7 @@ func (b *linkedBucket) transfer(ctx context.Context, key string, bytes int) erro
 
 func (b *linkedBucket) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
 	b.gets.Add(1)
+	b.lastCharge.Store(meter.ChargeOf(ctx))
 	n, err := b.Bucket.GetRange(ctx, key, off, into)
 	return n, errors.Join(err, b.transfer(ctx, key, n))
 }

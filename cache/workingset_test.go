@@ -9,6 +9,7 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/internal/blocktrace"
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -239,6 +240,18 @@ func TestFormerOwnerStoresNoWorkingSet(t *testing.T) {
 		time.Sleep(10 * time.Minute)
 		if _, now, err := (volumelog.WorkingSetStore{Bucket: s.bucket, Volume: v.ID(), Keys: v.home.Keys}).Load(t.Context()); err != nil || now != before {
 			t.Errorf("revision %d has replaced %d: %v", now, before, err)
+		}
+	})
+}
+
+func TestNewOwnersLoadIsOneTimeWork(t *testing.T) {
+	withGuests(t, func(t *testing.T, s *guestSite) {
+		_, v := s.booted(0)
+		n := s.node(0)
+		n.restore(v.ID())
+		time.Sleep(time.Second)
+		if got := n.bucket.lastCharge.Load(); got != (meter.Charge{Job: meter.Warm, Once: true}) {
+			t.Errorf("its GETs count as %+v", got)
 		}
 	})
 }

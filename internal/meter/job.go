@@ -58,6 +58,23 @@ func WithDefaultJob(ctx context.Context, job Job) context.Context {
 // WithOnce returns a context for one-time work, whose requests are not extrapolated.
 func WithOnce(ctx context.Context) context.Context { return context.WithValue(ctx, onceKey{}, true) }
 
+// Charge is what a context says about the counting of its requests.
+type Charge struct {
+	Job  Job
+	Once bool
+}
+
+// ChargeOf returns the charge of a context, for work that continues in another.
+func ChargeOf(ctx context.Context) Charge { return Charge{JobOf(ctx), ctx.Value(onceKey{}) != nil} }
+
+// On returns a context whose requests count as c says.
+func (c Charge) On(ctx context.Context) context.Context {
+	if c.Once {
+		ctx = WithOnce(ctx)
+	}
+	return WithJob(ctx, c.Job)
+}
+
 func isOnce(ctx context.Context, job Job) bool {
 	return job == Verify || job == Export || job == Restore || job == Prefetch || ctx.Value(onceKey{}) != nil
 }

@@ -86,7 +86,7 @@ type fetch struct {
 	guessed int      // the part of wanted that is guesses
 	start   uint64   // the lowest sector of the volume that it was made for
 	pri     priority
-	job     meter.Job // of its first request
+	charge  meter.Charge // of its first request
 	queued  time.Time
 	wants   []want
 	state   fetchState
@@ -163,7 +163,7 @@ func sortByLocation(wants []want) {
 
 // submit starts or queues the fetches for wants, which it reorders. With unlessCached it leaves out
 // those that the disk's index lists, because their fetch may have ended since the caller looked.
-func (f *Fetcher) submit(t *Tier, job meter.Job, wants []want, pri priority, unlessCached bool) *request {
+func (f *Fetcher) submit(t *Tier, charge meter.Charge, wants []want, pri priority, unlessCached bool) *request {
 	sortByLocation(wants)
 	r := &request{f: f, t: t, pri: pri, left: 1, done: make(chan struct{})}
 	guesses := &request{f: f, t: t, pri: ahead, left: 1} // never done
@@ -183,7 +183,7 @@ func (f *Fetcher) submit(t *Tier, job meter.Job, wants []want, pri priority, unl
 		w.req.left++
 		if g == nil {
 			if len(added) == 0 || !f.extendLocked(added[len(added)-1], id.loc) {
-				added = append(added, &fetch{t: t, run: frameRun{first: id.loc}, n: 1, start: w.part.Start, pri: w.req.pri, job: job, queued: time.Now()})
+				added = append(added, &fetch{t: t, run: frameRun{first: id.loc}, n: 1, start: w.part.Start, pri: w.req.pri, charge: charge, queued: time.Now()})
 			}
 			g = added[len(added)-1]
 			f.byFrame[id] = g
@@ -302,7 +302,7 @@ func (f *Fetcher) endLocked(g *fetch) {
 }
 
 func (f *Fetcher) startLocked(g *fetch) {
-	ctx := fair.WithFlow(meter.WithJob(g.t.env.Ctx, g.job), fair.Flow{Volume: g.t.env.ID, Urgent: g.pri == demand})
+	ctx := fair.WithFlow(g.charge.On(g.t.env.Ctx), fair.Flow{Volume: g.t.env.ID, Urgent: g.pri == demand})
 	if g.extra = f.hasExtraLocked(g); g.extra {
 		ctx = fair.AllowExtra(ctx)
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
-	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/meter"
@@ -25,7 +24,7 @@ import (
 type Request struct {
 	parts  []extent.Extent
 	pieces []readcache.Piece // one for each part
-	scan   bool              // the read is part of a long sequential run
+	scan   bool              // the read is part of a long scan
 }
 
 // Empty reports whether nothing was added.
@@ -87,12 +86,12 @@ func (t *Tier) observe(r *Request, off, n int64) {
 		t.credit.earn(guessed)
 	}
 	run := t.ahead.Follow(off, n)
-	began := t.recorder.Read(now, off, n, run)
+	began, scan := t.recorder.Read(now, off, n, run)
 	if !r.Empty() {
 		from, ahead = t.nextAheadLocked(run)
 	}
 	t.hostMu.Unlock()
-	if r.scan = run > workingset.ScanBytes; began {
+	if r.scan = scan; began {
 		t.set.saver.Wake()
 	}
 	t.readAhead(from, ahead)
@@ -182,13 +181,13 @@ func (t *Tier) ReadBucket(ctx context.Context, r *Request) error {
 		if guess && len(wants) > 0 {
 			wants = append(wants, t.anticipate(wants)...)
 		}
-		req := t.fetcher.submit(t, job, wants, demand, true)
+		req := t.fetcher.submit(t, meter.ChargeOf(ctx), wants, demand, true)
 		for _, w := range req.cached { // a fetch has ended since the disk was read
 			piece := []readcache.Piece{*w.into}
 			t.readDisk(ctx, piece, (*readcache.DiskVolume).VerifyFor)
 			w.into.Found = piece[0].Found
 		}
-		stale := t.fetcher.submit(t, job, slices.DeleteFunc(req.cached, func(w want) bool { return w.into.Found }), demand, false)
+		stale := t.fetcher.submit(t, meter.ChargeOf(ctx), slices.DeleteFunc(req.cached, func(w want) bool { return w.into.Found }), demand, false)
 		if cmp.Or(req.wait(ctx), stale.wait(ctx)) == nil {
 			return nil
 		}

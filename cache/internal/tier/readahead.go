@@ -115,7 +115,7 @@ func (t *Tier) load(ctx context.Context, parts []extent.Extent, pri priority) *r
 			wants = append(wants, want{part: x})
 		}
 	}
-	return t.fetcher.submit(t, meter.JobOf(meter.WithDefaultJob(ctx, meter.Read)), wants, pri, pri < bulk)
+	return t.fetcher.submit(t, meter.ChargeOf(meter.WithDefaultJob(ctx, meter.Read)), wants, pri, pri < bulk)
 }
 
 // streamCount divides the disk space for read-ahead among the sequential readers of all volumes.

@@ -22,6 +22,7 @@ const setTimeout = time.Minute
 type storedSet struct {
 	workingset.List
 	revision uint64
+	bytes    int64 // List.Bytes, on a replica
 }
 
 // workingSet is a tier's state of its volume's working set.
@@ -101,7 +102,7 @@ func (t *Tier) readSet(ctx context.Context, from volumelog.WorkingSetStore) (s s
 
 // replaceSet stores a list unless it equals the old one.
 func (t *Tier) replaceSet(ctx context.Context, in volumelog.WorkingSetStore, old storedSet, l workingset.List) (storedSet, error) {
-	payload, s := l.Encode(), storedSet{l, old.revision}
+	payload, s := l.Encode(), storedSet{List: l, revision: old.revision}
 	if bytes.Equal(payload, old.Encode()) {
 		return s, nil
 	}

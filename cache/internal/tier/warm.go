@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync/atomic"
@@ -27,6 +28,9 @@ const (
 	// freeAllowance multiplies both where downloads are free. They still take requests and the link.
 	freeAllowance = 4
 
+	// fillTime is how long the downloads count as one-time work. They soon use up the initial allowance.
+	fillTime = 24 * time.Hour
+
 	// lateSet is how long an announced list counts as being on its way to a mirror.
 	lateSet = time.Minute
 )
@@ -38,6 +42,7 @@ type replicaSet struct {
 	late   atomic.Bool
 
 	mu          fair.Mutex // guards what follows
+	began       time.Time
 	announced   uint64
 	announcedAt time.Time
 	readAt      time.Time // when to look for the announced list; zero once it is found
@@ -79,7 +84,7 @@ func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err err
 	r := &t.set.replica
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.allowance.at.IsZero() {
+	if r.began = cmp.Or(r.began, time.Now()); time.Since(r.began) < fillTime {
 		ctx = meter.WithOnce(ctx)
 	}
 	set, err := t.followSet(ctx, revision)
@@ -140,7 +145,7 @@ func (t *Tier) warmStep(ctx context.Context, set *storedSet) (fetched int64, err
 	if metered := t.env.Replicated || section == recentLines; !metered {
 		return t.step(ctx, &r.pass, unlimited)
 	}
-	fetched, err = t.step(ctx, &r.pass, r.allowance.left(set.Bytes(), section))
+	fetched, err = t.step(ctx, &r.pass, r.allowance.left(set.bytes, section))
 	if t.freeDownloads() {
 		r.allowance.used += fetched / freeAllowance
 	} else {
@@ -169,6 +174,7 @@ func (t *Tier) followSet(ctx context.Context, revision uint64) (*storedSet, erro
 	if r.readAt = now.Add(min(waited/2, saveDelay)); set.revision >= revision {
 		r.readAt = time.Time{}
 	}
+	set.bytes = set.Bytes()
 	r.stored.Store(&set)
 	r.stale.Store(true)
 	return &set, nil
@@ -177,7 +183,7 @@ func (t *Tier) followSet(ctx context.Context, revision uint64) (*storedSet, erro
 // WarmStatus returns the size of the list that WarmSet keeps, and whether a newer one is expected soon.
 func (t *Tier) WarmStatus() (bytes int64, late bool) {
 	if s := t.set.replica.stored.Load(); s != nil {
-		bytes = s.Bytes()
+		bytes = s.bytes
 	}
 	return bytes, t.set.replica.late.Load()
 }

@@ -39,8 +39,17 @@ func (l List) OnceLines() int {
 	return n
 }
 
-// Bytes returns the sum of the sections' sizes in a cache.
-func (l List) Bytes() int64 { return int64(l.Hot.Len()+l.OnceLines()) * LineBytes }
+// Bytes returns the space that the list's lines take in a cache. It visits each of them.
+func (l List) Bytes() int64 {
+	once := l.Once()
+	n := len(once) + l.Hot.Len()
+	for hot := l.Hot; hot.Len() > 0 && len(once) > 0; {
+		var lines []uint32
+		lines, hot = hot.Cut(maxStartLines)
+		n -= once.count(lines)
+	}
+	return int64(n) * LineBytes
+}
 
 // Encode returns the stored form, which has under 1.25 MiB.
 func (l List) Encode() []byte {

@@ -8,7 +8,7 @@ import (
 const (
 	// TickEvery is the time between calls of Recorder.Tick.
 	TickEvery = 10 * time.Second
-	// ScanBytes is the length beyond which a sequential run of reads is a scan.
+	// ScanBytes is the length beyond which a run of ascending reads is a scan.
 	ScanBytes = 32 << 20
 	// maxStartRun takes its place in a start, which may read a large initrd.
 	maxStartRun = 128 << 20
@@ -36,6 +36,7 @@ type Recorder struct {
 	starts [][]uint32 // without the current burst
 	recent []uint32
 	burst  burst
+	sweep  sweep
 	news   News
 
 	lastRead time.Time
@@ -90,8 +91,8 @@ func joinRecent(newer, older []uint32) []uint32 {
 func (r *Recorder) Active() bool { return !r.burst.began.IsZero() }
 
 // Read notes a host's read of n bytes at off, which ends a sequential run of so many bytes. It reports
-// whether a burst has begun.
-func (r *Recorder) Read(now time.Time, off, n, run int64) (began bool) {
+// whether a burst has begun, and whether the read is part of a scan.
+func (r *Recorder) Read(now time.Time, off, n, run int64) (began, scan bool) {
 	b := &r.burst
 	if off < firstBlockBytes && now.Sub(r.lastRead) >= startSilence {
 		began = r.open(now)
@@ -99,13 +100,17 @@ func (r *Recorder) Read(now time.Time, off, n, run int64) (began bool) {
 		b.began, began = now, true
 	}
 	r.lastRead = now
-	b.read(off, n, run)
-	return began
+	from := max(off+n-run, 0)
+	if swept := r.sweep.follow(now, off, n); swept > run {
+		from, run = r.sweep.from, swept
+	}
+	b.read(off, n, from, run)
+	return began, run > ScanBytes
 }
 
 // open begins a start, unless one is in progress: a kernel opens the disk again after its boot loader.
 func (r *Recorder) open(now time.Time) (began bool) {
-	r.opened = now
+	r.opened, r.sweep = now, sweep{}
 	for i := range r.loads {
 		r.loads[i].misses = 0
 	}
@@ -120,18 +125,22 @@ func (r *Recorder) open(now time.Time) (began bool) {
 
 func (b *burst) isProvenStart() bool { return b.isStart && len(b.lines) >= minStartLines }
 
-// read adds the lines of a read, or removes those of its run once that turns out to be a scan.
-func (b *burst) read(off, n, run int64) {
-	from, last, limit := uint32(max(off+n-run, 0)/LineBytes), uint32((off+n-1)/LineBytes), int64(ScanBytes)
-	if b.isStart && from >= minStartLines { // a backup would begin at the disk's beginning
+// read adds the lines of a read, or removes those of its run once that turns out to be a scan. The run
+// began at from.
+func (b *burst) read(off, n, from, run int64) {
+	last, limit, wholeDisk := uint32((off+n-1)/LineBytes), int64(ScanBytes), from < sweepSlack
+	if b.isStart && !wholeDisk {
 		limit = maxStartRun
 	}
 	if b.inLongRun = run > minStartLines*LineBytes; run <= limit {
 		for line := uint32(off / LineBytes); line <= last; line++ {
 			b.add(line)
 		}
-	} else if run <= 2*limit && b.seen[from+uint32(limit/LineBytes/2)] {
-		b.remove(from, last)
+	} else if run <= limit+max(n, 1<<20) {
+		b.remove(uint32(from/LineBytes), uint32((off+n+sweepSlack)/LineBytes))
+		if wholeDisk { // a backup, which also begins at the first block
+			b.isStart = b.isProvenStart()
+		}
 	}
 }
 
@@ -157,11 +166,14 @@ func (b *burst) add(line uint32) {
 
 // remove forgets a range of lines, except those that are listed already.
 func (b *burst) remove(first, last uint32) {
-	rest := slices.DeleteFunc(b.lines[b.listed:], func(line uint32) bool { return line >= first && line <= last })
+	rest := slices.DeleteFunc(b.lines[b.listed:], func(line uint32) bool {
+		inside := line >= first && line <= last
+		if inside {
+			delete(b.seen, line)
+		}
+		return inside
+	})
 	b.lines = b.lines[:b.listed+len(rest)]
-	for line := first; line <= last; line++ {
-		delete(b.seen, line)
-	}
 }
 
 // Tick ends or lists the current burst if that is due. It returns the changes since the last call.

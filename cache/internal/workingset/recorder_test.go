@@ -1,6 +1,7 @@
 package workingset
 
 import (
+	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
@@ -120,5 +121,38 @@ func TestBusyStartWithALargeInitrdIsListed(t *testing.T) {
 	h.read(9)
 	if news := h.Tick(h.now.Add(TickEvery)); len(news.Start) != 2+80<<20/LineBytes {
 		t.Errorf("%d lines are listed", len(news.Start))
+	}
+}
+
+func TestBackupOfAThinDiskLeavesTheStart(t *testing.T) {
+	for _, size := range []int64{LineBytes, 1 << 20} { // reads that are too small for a sweep, and usual ones
+		h, boot := newHost(), []uint32{0}
+		for i := range uint32(999) {
+			boot = append(boot, i%100*512+i/100+1)
+		}
+		h.read(boot...)
+		h.wait(time.Hour)
+		for off := int64(0); off < 100*32<<20; off += 32 << 20 {
+			for run := size; run <= 4<<20; run += size {
+				h.Read(h.now, off+run-size, size, run)
+			}
+			h.read(1 << 20) // the guest
+		}
+		h.wait(time.Hour)
+		if !slices.Equal(h.Starts()[0], boot) {
+			t.Errorf("reads of %d bytes have replaced the boot", size)
+		}
+		if l := (List{h.Starts(), RunsOf(boot), h.Recent()}); size >= sweepRead && l.Bytes() != 1001*LineBytes {
+			t.Errorf("%d MiB are listed", l.Bytes()>>20)
+		}
+	}
+}
+
+func TestRandomFilesAreNoScan(t *testing.T) {
+	h, rng := newHost(), rand.New(rand.NewPCG(1, 1))
+	for i := range 10000 {
+		if _, scan := h.Read(h.now, rng.Int64N(500)*2<<20, 2<<20, 2<<20); scan {
+			t.Fatalf("read %d is part of a scan", i)
+		}
 	}
 }
