@@ -133,7 +133,7 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 		began, before := time.Now(), standby.link.requests.Load()
 		p := standby.promote()
 		took, limit := time.Since(began), time.Second+time.Duration(volumes)*30*time.Millisecond
-		time.Sleep(3 * time.Second) // the volumes open their epochs in the background
+		time.Sleep(3 * time.Second)                                                 // the volumes open their epochs in the background
 		sent, most := standby.link.requests.Load()-before, int64(40+(42+2)*volumes) // two read the working set
 		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
 		if sent > most {

@@ -14,8 +14,8 @@ type Reads struct {
 	HitBytes, MissBytes int64
 	Model               readcache.ModelMisses
 	Seconds             int64 // since the period's first read
-	// Restarted means that a node has restarted between its reads. That empties its models, and may
-	// have changed the size of its cache.
+	// Restarted means that a node has earlier reads, which are left out: a restart empties its models,
+	// and may have changed the size of its cache.
 	Restarted bool
 }
 
@@ -24,19 +24,35 @@ func (s *Store) Reads(period time.Duration) Reads {
 	files, _ := s.snapshot() // the error concerns writing
 	now := time.Now().Unix()
 	var total Values
-	first, runs, restarted := now, map[uuid.UUID]int64{}, false
+	first, restarts, restarted := now, files.restarts(), false
 	for _, r := range s.rows(files, keyOf(Site), coarse, now-int64(period.Seconds()), now) {
-		if total.merge(&r.Values); r.Values[HitBytes]+r.Values[MissBytes] == 0 {
+		if r.Values[HitBytes]+r.Values[MissBytes] == 0 {
 			continue
 		}
-		if run, seen := runs[r.file.node]; seen && run != r.file.run {
+		if r.at < restarts[r.file.node] {
 			restarted = true
+			continue
 		}
-		first, runs[r.file.node] = min(first, r.at), r.file.run
+		total.merge(&r.Values)
+		first = min(first, r.at)
 	}
 	out := total.reads()
 	out.Seconds, out.Restarted = now-max(first, files.start()), restarted
 	return out
+}
+
+// restarts returns the Unix time at which the last run began, for each node that has several.
+func (files index) restarts() map[uuid.UUID]int64 {
+	runs, restarts := map[uuid.UUID]int64{}, map[uuid.UUID]int64{}
+	for id := range files {
+		runs[id.node] = max(runs[id.node], id.run)
+	}
+	for id := range files {
+		if id.run != runs[id.node] {
+			restarts[id.node] = runs[id.node] / int64(time.Second)
+		}
+	}
+	return restarts
 }
 
 func (v *Values) reads() Reads {

@@ -17,7 +17,7 @@ func TestReadsCoverTheirPeriod(t *testing.T) {
 		n.minutes(40, minute)
 		for period, want := range map[time.Duration]Reads{
 			time.Hour:      {120, 40, readcache.ModelMisses{1: 80}, 40 * 60, false},
-			24 * time.Hour: {240, 80, readcache.ModelMisses{1: 160}, 100 * 60, true},
+			24 * time.Hour: {120, 40, readcache.ModelMisses{1: 80}, 40 * 60, true},
 		} {
 			if got := n.Reads(period); got != want {
 				t.Errorf("%v: got %+v, want %+v", period, got, want)

@@ -35,7 +35,7 @@ func (e *estimator) sizing(bill float64) *api.CacheSizing {
 	}
 	out.ReadBytes, out.ObservedSeconds = e.Reads.HitBytes+e.Reads.MissBytes, float64(e.Reads.Seconds)
 	if out.ReadBytes == 0 {
-		out.Text = "There are too few reads to size the read cache: none of uploaded data were recorded in the last week. Reads are recorded once a minute."
+		out.Text = "There are too few reads to size the read cache: none of uploaded data were recorded in the last week, or since the last restart. Reads are recorded once a minute."
 		return out
 	}
 	smallest, largest, note := e.cacheSizes()
@@ -65,7 +65,7 @@ func (e *estimator) sizing(bill float64) *api.CacheSizing {
 		out.Notes = append(out.Notes, "Reads were observed for less than a day, so the estimate cannot know which data hosts read daily.")
 	}
 	if e.Reads.Restarted {
-		out.Notes = append(out.Notes, "A node has restarted in the last week, so a larger cache may help more than shown. If its size was changed, the figures include reads at the former size.")
+		out.Notes = append(out.Notes, "A node has restarted in the last week, so a larger cache may help more than shown. If its size was changed, the downloads and prices include reads at the former size.")
 	}
 	return out
 }
