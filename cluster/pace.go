@@ -59,10 +59,20 @@ func (m *Member) commitPace() Pace { return max(m.Pace(), Pace(m.pace.leader.Loa
 // WithCommitTimeout is context.WithTimeout for a command. The timeout follows the pace, also if
 // that rises during the wait.
 func (m *Member) WithCommitTimeout(ctx context.Context, usual time.Duration) (context.Context, context.CancelFunc) {
+	return m.withPacedTimeout(ctx, usual, commitSyncs)
+}
+
+// WithUpdateTimeout is WithCommitTimeout for Update, which waits three times: for the current state,
+// for the decision, and until this node has applied it.
+func (m *Member) WithUpdateTimeout(ctx context.Context, usual time.Duration) (context.Context, context.CancelFunc) {
+	return m.withPacedTimeout(ctx, usual, 3*commitSyncs)
+}
+
+func (m *Member) withPacedTimeout(ctx context.Context, usual, syncs time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	began := time.Now()
 	go func() {
-		for left := usual; left > 0; left = m.commitPace().Commit(usual) - time.Since(began) {
+		for left := usual; left > 0; left = m.commitPace().atLeast(usual, syncs) - time.Since(began) {
 			select {
 			case <-ctx.Done():
 				return

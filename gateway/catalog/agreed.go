@@ -152,7 +152,7 @@ func (a *Agreed) CheckOwnable(id uuid.UUID) error {
 
 // update commits a change. A volume that it adds gets an epoch above the one in epochs.
 func (a *Agreed) update(change func(*State) error, epochs map[uuid.UUID]uint64) (State, error) {
-	ctx, cancel := a.m.WithCommitTimeout(context.Background(), agreeWithin)
+	ctx, cancel := a.m.WithUpdateTimeout(context.Background(), agreeWithin)
 	defer cancel()
 	err := a.m.Update(ctx, func(s *meta.State) error {
 		of, latest := a.current()
