@@ -9,6 +9,9 @@ func (v *Volume) StoresWorkingSet() bool { return v.tier.StoresSets() }
 // from format level 7. It is 0 if there is none, or this node does not serve the volume. It does no I/O.
 func (v *Volume) WorkingSetRevision() uint64 { return v.tier.SetRevision() }
 
+// SaveWorkingSet stores the list now if it has changed, instead of waiting for the owner to do so.
+func (v *Volume) SaveWorkingSet(ctx context.Context) error { return v.tier.SaveSet(ctx) }
+
 // WarmWorkingSet keeps the working set in the read cache of a replica, given the owner's
 // WorkingSetRevision. It evicts no hot data, and reports whether another call should fetch more. Call it
 // regularly: it does no I/O while nothing changes. A missing or corrupt list is no error.

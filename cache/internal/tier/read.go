@@ -67,8 +67,7 @@ func (t *Tier) Start(ctx context.Context, r *Request, off, n int64) (complete bo
 	t.hits.Add(hit)
 	if missed > 0 {
 		t.misses.Add(missed)
-		t.cachedSteps.Store(0)
-		t.cachedReads.Store(0)
+		t.resumeReadAhead()
 	}
 	return missed == 0
 }

@@ -24,6 +24,17 @@ const cachedStepsToRest = 32
 // cached file, and what follows it is not wanted.
 const cachedReadsToRest = 16
 
+// resumeReadAhead ends a rest at a miss. After a long one, the readers' windows are out of date.
+func (t *Tier) resumeReadAhead() {
+	steps, reads := t.cachedSteps.Swap(0), t.cachedReads.Swap(0)
+	unused := reads > 8*cachedReadsToRest && t.node.disk.Up() // only the disk reports guesses that are read
+	if unused || steps >= cachedStepsToRest {
+		t.hostMu.Lock()
+		defer t.hostMu.Unlock()
+		t.ahead = readcache.Readahead{}
+	}
+}
+
 // nextAheadLocked returns the range that a reader will ask for next, after run bytes in sequence.
 func (t *Tier) nextAheadLocked(run int64) (from, n int64) {
 	shortAndCached := run < minReadAhead && t.cachedReads.Load() > cachedReadsToRest
@@ -61,10 +72,8 @@ func (t *Tier) readAhead(from, n int64) {
 					job = meter.Read
 				}
 				t.spend(t.load(meter.WithJob(t.env.Ctx, job), parts, ahead).bytes)
-			} else if t.image() != nil && t.cachedSteps.Add(1) >= cachedStepsToRest {
-				t.hostMu.Lock()
-				t.ahead = readcache.Readahead{} // its windows would be out of date afterwards
-				t.hostMu.Unlock()
+			} else if t.image() != nil {
+				t.cachedSteps.Add(1)
 			}
 		}
 	})

@@ -33,6 +33,7 @@ type workingSet struct {
 
 	reading       work.Turnstile // held while the owner reads the list
 	saver, loader work.Task
+	saving        *saveJob    // the job of saver
 	wantsOrigin   atomic.Bool // a clone without a known start is starting
 	prefetched    atomic.Bool // data has become hot without a read
 	replica       replicaSet
@@ -46,7 +47,8 @@ func (t *Tier) Schedule(term *work.Term) (end func()) {
 	t.set.stored.Store(nil)
 	t.set.loading.Store(true)
 	term.Add(&t.set.loader, newLoadJob(t))
-	term.Add(&t.set.saver, newSaveJob(t))
+	t.set.saving = newSaveJob(t)
+	term.Add(&t.set.saver, t.set.saving)
 	return func() {
 		t.hostMu.Lock()
 		defer t.hostMu.Unlock()

@@ -80,6 +80,20 @@ func (j *saveJob) Run(ctx context.Context) {
 	}
 }
 
+// SaveSet stores the owner's working set now, if it has changed.
+func (t *Tier) SaveSet(ctx context.Context) error {
+	if !t.StoresSets() {
+		return nil
+	}
+	return t.set.saver.Do(meter.WithJob(ctx, meter.Warm), t.env.Serving, func(ctx context.Context) error {
+		j := t.set.saving
+		if j.collect(time.Now()); j.due.IsZero() {
+			return nil
+		}
+		return j.save(ctx)
+	})
+}
+
 // collect takes the recorder's news, and decides when to store them.
 func (j *saveJob) collect(now time.Time) {
 	t := j.t

@@ -191,7 +191,9 @@ func (p *Publisher) current() (outlets []*outlet) {
 func (p *Publisher) Publish(ctx context.Context) map[string]error {
 	outlets := p.current()
 	errs := make([]error, len(outlets))
-	p.hot.expire()
+	if p.hot.expire(); len(outlets) > 0 {
+		p.saveWorkingSets(ctx)
+	}
 	fleet.ForAll(outlets, len(outlets), func(i int, o *outlet) { errs[i] = p.round(ctx, o, true) })
 	failed := map[string]error{}
 	for i, err := range errs {
@@ -200,6 +202,17 @@ func (p *Publisher) Publish(ctx context.Context) map[string]error {
 		}
 	}
 	return failed
+}
+
+// saveWorkingSets lets the next feed name current lists. They are only hints, so it does not wait long.
+func (p *Publisher) saveWorkingSets(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, requestWait/2)
+	defer cancel()
+	fleet.ForAll(p.source.State().Volumes, 8, func(_ int, entry catalog.Volume) {
+		if v := p.source.Served(entry.ID); v != nil && ctx.Err() == nil {
+			_ = v.SaveWorkingSet(ctx) // its owner retries
+		}
+	})
 }
 
 func (p *Publisher) round(ctx context.Context, o *outlet, all bool) error {
