@@ -84,5 +84,5 @@ cluster:
   #zone: rack-1
   # A witness votes and journals, but serves no hosts.
   #witness: false
-  # Sets the failover time. Use 1s only with dedicated CPUs and disks.
+  # Sets the failover time. "isergate init" writes 1s. Give all nodes the same value.
   #lease: 4s

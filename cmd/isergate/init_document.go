@@ -131,6 +131,7 @@ func (s *setup) describeNode(d *sitesetup.Document) {
 	d.Set("dashboard.loopback", "true")
 	if s.origin == "" {
 		d.Set("metrics.no_volume_histograms", "true")
+		d.Set("cluster.lease", config.InitLease.String())
 	}
 	if witness {
 		d.Set("cluster.witness", "true")

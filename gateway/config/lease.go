@@ -13,6 +13,9 @@ const (
 	MaxLease     = 15 * time.Second
 )
 
+// InitLease is the lease that "isergate init" gives a new site: the shortest that passes TestLeaseSoak.
+const InitLease = time.Second
+
 func (c *Cluster) completeLease(fault faultFunc) {
 	if c.Lease = cmp.Or(c.Lease, DefaultLease); c.Lease < MinLease || c.Lease > MaxLease {
 		fault("cluster.lease", "%v is out of range: use %v to %v", c.Lease, MinLease, MaxLease)
