@@ -60,7 +60,7 @@ func (m *Member) checkLog() {
 	c := &m.logCheck
 	release := sync.OnceFunc(func() { close(c.asked) })
 	defer release()
-	defer time.AfterFunc(m.opt.Heartbeat/2, release).Stop()
+	defer time.AfterFunc(max(m.opt.Heartbeat/2, m.opt.StallAfter/4), release).Stop()
 	answered := map[uuid.UUID]bool{m.node: true}
 	silent := func() []identity.Peer {
 		return slices.DeleteFunc(m.peers(), func(p identity.Peer) bool { return answered[p.ID] })
@@ -73,7 +73,7 @@ func (m *Member) checkLog() {
 		var round sync.WaitGroup
 		for _, p := range silent() {
 			round.Go(func() {
-				r, ok := m.askProcess(m.life, p.ID, p.Address, m.opt.Heartbeat)
+				r, ok := m.askProcess(m.life, p.ID, p.Address, max(m.opt.Heartbeat, m.opt.StallAfter/2))
 				if !ok {
 					return
 				}

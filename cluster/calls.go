@@ -34,22 +34,7 @@ func (m *Member) listen() (err error) {
 	if err != nil {
 		return err
 	}
-	m.client.Transport = &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			host, _, _ := net.SplitHostPort(address)
-			node, err := uuid.Parse(host)
-			if err != nil {
-				return nil, err
-			}
-			c, err := m.calls.Dial(ctx, node)
-			if err != nil {
-				return nil, errors.Join(errNoStream, err)
-			}
-			return c, nil
-		},
-		MaxIdleConnsPerHost: 4,
-		IdleConnTimeout:     time.Minute,
-	}
+	m.client.Transport = callTransport(func(ctx context.Context, node uuid.UUID) (net.Conn, error) { return m.calls.Dial(ctx, node) })
 	calls := http.NewServeMux()
 	calls.HandleFunc("POST /command", func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, meta.MaxCommand+1))
@@ -77,6 +62,7 @@ func (m *Member) listen() (err error) {
 	calls.HandleFunc("POST /check", m.answerCheck)
 	calls.HandleFunc("POST /pace", m.hearPace)
 	calls.HandleFunc("POST /extend", m.hearExtension)
+	calls.HandleFunc("POST /ping", func(w http.ResponseWriter, _ *http.Request) { reply(w, struct{}{}) })
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()
 	join.HandleFunc("POST /join", m.admit)
@@ -117,16 +103,38 @@ type statusError string
 
 func (e statusError) Error() string { return string(e) }
 
+// caller sends requests to other members.
+type caller struct{ client http.Client }
+
+func callTransport(dial func(context.Context, uuid.UUID) (net.Conn, error)) *http.Transport {
+	return &http.Transport{
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			host, _, _ := net.SplitHostPort(address)
+			node, err := uuid.Parse(host)
+			if err != nil {
+				return nil, err
+			}
+			c, err := dial(ctx, node)
+			if err != nil {
+				return nil, errors.Join(errNoStream, err)
+			}
+			return c, nil
+		},
+		MaxIdleConnsPerHost: 4,
+		IdleConnTimeout:     time.Minute,
+	}
+}
+
 // post sends a request to another member, and decodes the answer into v.
-func (m *Member) post(ctx context.Context, node uuid.UUID, path string, body []byte, v any) error {
+func (c *caller) post(ctx context.Context, node uuid.UUID, path string, body []byte, v any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+node.String()+path, bytes.NewReader(body))
 	if err != nil {
 		return err
 	}
-	response, err := m.client.Do(r)
+	response, err := c.client.Do(r)
 	if err != nil {
 		if errors.Is(err, context.DeadlineExceeded) {
-			m.client.CloseIdleConnections() // they may be as dead as this one
+			c.client.CloseIdleConnections() // they may be as dead as this one
 		}
 		return err
 	}

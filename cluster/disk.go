@@ -128,7 +128,6 @@ func (e *engine) watch() {
 		case <-tick.C:
 		}
 		pace := e.m.Pace()
-		e.setElectionTimeout(pace.Commit(e.m.opt.Heartbeat))
 		if busy := e.disk.busy(); busy > pace.Write(e.m.opt.StallAfter) { // a leader cannot hand over: Raft waits for the disk
 			err := fmt.Errorf("cluster: the Raft log disk has been unresponsive for %v", busy.Round(time.Millisecond))
 			if full := e.disk.Full(); full != nil {
@@ -142,17 +141,6 @@ func (e *engine) watch() {
 		} else if torn += every; torn >= pace.Commit(10*every) { // a leadership transfer looks the same
 			e.end(Stalled, errors.New("cluster: the candidate still follows a leader: restarting Raft"))
 			return
-		}
-	}
-}
-
-// setElectionTimeout gives candidates and voters the time to store their votes. The timeout that
-// starts an election stays, because heartbeats need no disk.
-func (e *engine) setElectionTimeout(d time.Duration) {
-	if c := e.raft.ReloadableConfig(); c.ElectionTimeout != d {
-		c.ElectionTimeout = d
-		if err := e.raft.ReloadConfig(c); err != nil {
-			e.m.opt.Logger.Error("cannot change the election timeout", "err", err)
 		}
 	}
 }

@@ -88,7 +88,7 @@ func (o *Options) config(server uuid.UUID) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = raft.ServerID(server.String())
 	c.HeartbeatTimeout, c.ElectionTimeout = o.Heartbeat, o.Heartbeat
-	c.LeaderLeaseTimeout = o.Heartbeat / 2
+	c.LeaderLeaseTimeout = o.Heartbeat - 1 // the most that Raft allows beside timeElections
 	c.SnapshotThreshold, c.TrailingLogs, c.SnapshotInterval = o.snapshots, 2*o.snapshots, 10*o.Heartbeat
 	c.CommitTimeout = cmp.Or(o.commitTimeout, c.CommitTimeout)
 	c.ShutdownOnRemove = false
@@ -134,6 +134,7 @@ func (m *Member) start(s store) (*engine, error) {
 	e.ctx, e.cancel = context.WithCancel(m.life)
 	m.done.Go(func() { votes.filter(e.ctx) })
 	m.done.Go(e.watch)
+	m.done.Go(e.timeElections)
 	m.done.Go(e.lead)
 	return e, nil
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -45,7 +46,7 @@ func (m *Member) Serves(volume uuid.UUID, epoch uint64) bool {
 func (m *Member) keepLease() {
 	pause := time.NewTimer(0)
 	defer pause.Stop()
-	described := false
+	described, recordHolder := false, sync.OnceFunc(m.recordHolder)
 	for {
 		select {
 		case <-m.life.Done():
@@ -54,10 +55,14 @@ func (m *Member) keepLease() {
 		case <-m.renew:
 		case <-m.resign:
 			m.endLease()
+			m.forgetHolder()
 			return
 		}
 		began := time.Now()
 		err := m.renewLease()
+		if err == nil {
+			recordHolder()
+		}
 		next := m.commitPace().Lease(m.opt.Lease)/4 - time.Since(began)
 		if err != nil && m.life.Err() == nil {
 			m.opt.Logger.Debug("the lease was not renewed", "err", err)
@@ -158,9 +163,23 @@ func (m *Member) renewLease() error {
 
 // prolongLocked replaces the node's lease, unless that lasts longer.
 func (m *Member) prolongLocked(l Lease) {
-	if now := time.Now(); l.remaining(now) >= m.Lease().remaining(now) {
-		m.lease.Store(&l)
+	now, held := time.Now(), m.Lease()
+	if l.remaining(now) < held.remaining(now) {
+		return
 	}
+	m.lease.Store(&l)
+	if least, known := m.LeastMargin(); !held.From.IsZero() && (!known || held.Left(now) < least) {
+		m.margin.Store(new(held.Left(now)))
+	}
+}
+
+// LeastMargin returns the least time that was left of the node's lease when it was renewed or
+// extended. It is negative if the lease has lapsed, and unknown before the second renewal.
+func (m *Member) LeastMargin() (margin time.Duration, known bool) {
+	if least := m.margin.Load(); least != nil {
+		return *least, true
+	}
+	return 0, false
 }
 
 func (m *Member) wantsWitness(s *meta.State) bool {

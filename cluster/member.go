@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +38,7 @@ type Member struct {
 	group    uuid.UUID
 	endpoint *link.Endpoint
 	calls    *link.Stream // to other members
-	client   http.Client
+	caller
 
 	life    context.Context // ends with Close
 	cancel  context.CancelFunc
@@ -58,6 +57,8 @@ type Member struct {
 	logCheck   logCheck
 	pace       paceTracker
 	extensions extensions
+	silent     atomic.Pointer[silentSet]
+	lock       []byte // see lockName; nil if it is unknown
 
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
@@ -70,7 +71,8 @@ type Member struct {
 
 	published atomic.Pointer[published]
 	lease     atomic.Pointer[Lease]
-	engine    atomic.Pointer[engine] // nil while Raft does not run
+	margin    atomic.Pointer[time.Duration] // see LeastMargin
+	engine    atomic.Pointer[engine]        // nil while Raft does not run
 	trouble   atomic.Pointer[trouble]
 	renew     chan struct{} // asks for a renewal of the lease now
 	resign    chan struct{} // asks for its end
@@ -124,6 +126,7 @@ func Open(o Options) (*Member, error) {
 	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
+	m.silent.Store(&silentSet{changed: make(chan struct{})})
 	m.slowLog.Interval = 10 * time.Minute
 	m.pace.peers, m.extensions.promised = map[uuid.UUID]peerPace{}, map[uuid.UUID]time.Time{}
 	m.logCheck.asked, m.logCheck.ends = make(chan struct{}), map[uuid.UUID]logEnd{}
@@ -141,6 +144,12 @@ func Open(o Options) (*Member, error) {
 	var store store
 	if err == nil {
 		store, err = openStore(o, id.Server)
+	}
+	if err == nil {
+		m.forgetHolder() // from now on, the log may receive the renewals of another process
+		if lock, err := lockName(o.Dir, id.Server); err == nil {
+			m.lock = lock
+		}
 	}
 	if err == nil && !m.mayBeCopy() {
 		if e, err = m.start(store); err != nil {
@@ -280,7 +289,11 @@ func (m *Member) Stream(protocol string) (*link.Stream, error) {
 }
 
 // protocol names a protocol within the group: members of another one do not understand it.
-func (m *Member) protocol(name string) string { return "isergate-" + name + "/" + m.group.String() }
+func (m *Member) protocol(name string) string { return protocolName(m.group, name) }
+
+func protocolName(group uuid.UUID, name string) string {
+	return "isergate-" + name + "/" + group.String()
+}
 
 // Seal encrypts a secret for one place in the state, such as a target's ACL entry, so that it can stand there. Equal secrets in one place are sealed alike.
 func (m *Member) Seal(place string, plain []byte) ([]byte, error) {

@@ -165,12 +165,13 @@ func (t *paceTracker) own() paceMessage { return paceMessage{t.log.estimate(), t
 // slowSync is the sync time from which nodes compare their disks. It fills the shortest timeout.
 func (o *Options) slowSync() time.Duration { return o.Heartbeat / commitSyncs }
 
-// keepPace maintains the pace. Nodes exchange their sync times only while one of them is slow, and
-// need neither a leader nor a disk for that.
+// keepPace maintains the pace, and runs the failure detector. Nodes exchange their sync times only
+// while one of them is slow, and need neither a leader nor a disk for that.
 func (m *Member) keepPace() {
-	tick := time.NewTicker(m.opt.Heartbeat / 4)
+	tick := time.NewTicker(m.opt.tick())
 	defer tick.Stop()
-	for {
+	for peers := (contacts{}); ; {
+		m.detect(peers)
 		if m.updatePace() || m.Lease().From.IsZero() { // the first election needs a figure too
 			m.probeLog()
 		}

@@ -106,6 +106,16 @@ func (w steward) spare(elected time.Time, pace Pace, promised func(uuid.UUID) ti
 	}
 }
 
+// spareSlow gives the nodes that are not silent more time to renew. They do not serve without a
+// lease, but a short stall then moves no volumes.
+func (w steward) spareSlow(silent []uuid.UUID, timeout time.Duration) {
+	for node, x := range w {
+		if until := x.renewed.Add(timeout); until.After(x.spared) && !slices.Contains(silent, node) {
+			x.spared = until
+		}
+	}
+}
+
 // look returns what a leader is to do about the state that see took in last, which holds all that
 // was decided before its term; nil if nothing is to be done. It examines the volumes only if asked.
 func (w steward) look(now time.Time, s *meta.State, volumes bool, use *usage) *meta.Command {
@@ -192,6 +202,8 @@ func (e *engine) steward(ctx context.Context, w steward) {
 			w.begin(now, s)
 		}
 		w.spare(begun, m.Pace(), m.extensions.promisedUntil) // after now was read: see extendLease
+		silent, _ := m.Silent()
+		w.spareSlow(silent, m.Pace().Lease(m.opt.slowNodeTimeout()))
 		b.reports = m.recentReports()
 		if c := w.look(now, s, !samePlaces(s, owned), &b.usage); c != nil {
 			err := m.run(ctx, c)

@@ -161,6 +161,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	if keysErr != nil {
 		n.background.Go(func() { n.retryKeys(keysErr) })
 	}
+	n.releaseOldLease(ctx)
 	mode, err := n.openMode(ctx)
 	if err != nil {
 		return nil, err

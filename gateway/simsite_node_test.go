@@ -57,6 +57,7 @@ type simProcess struct {
 	ended   chan struct{}
 	err     error       // of the last start or stop; valid once ended is closed
 	dead    atomic.Bool // it has crashed or ended
+	killed  atomic.Bool
 
 	mu      sync.Mutex // orders a crash and the end of the process
 	restore func()     // returns the disks to their state at the crash
@@ -75,6 +76,11 @@ func (s *worldSite) addNode() *simNode {
 	}
 	if len(s.options.keys) > 0 {
 		n.cfg.Encryption.KeyFile = s.keyFile()
+	}
+	if lease := os.Getenv("ISERGATE_LEASE"); lease != "" {
+		var err error
+		n.cfg.Cluster.Lease, err = time.ParseDuration(lease)
+		noError(w.t, err)
 	}
 	if s.options.configure != nil {
 		s.options.configure(&n.cfg)
@@ -174,7 +180,23 @@ func (n *simNode) stop() error {
 
 // crash cuts the power. Goroutines cannot be killed, so the gateway is stopped without network or
 // buckets, and its disks are then put back as they were.
-func (n *simNode) crash() {
+func (n *simNode) crash() { n.halt(false) }
+
+// kill is crash, but the Raft log stays the same file, as when only the process dies.
+func (n *simNode) kill() { n.halt(true) }
+
+// keepRaftLog puts the Raft log of dir into image, with the contents that it has there.
+func keepRaftLog(dir, image string) error {
+	logs, err := fs.Glob(os.DirFS(image), "cluster/*/log")
+	for _, name := range logs {
+		original, copied := filepath.Join(dir, name), filepath.Join(image, name)
+		text, readErr := os.ReadFile(copied)
+		err = errors.Join(err, readErr, os.WriteFile(original, text, 0o600), os.Rename(original, copied))
+	}
+	return err
+}
+
+func (n *simNode) halt(killed bool) {
 	time.Sleep(time.Nanosecond) // all other goroutines block first, so the disks are copied at one instant
 	w, p := n.site.w, n.process.Load()
 	if p == nil {
@@ -185,6 +207,7 @@ func (n *simNode) crash() {
 	if p.dead.Swap(true) {
 		return
 	}
+	p.killed.Store(killed)
 	w.tracef("%s crashes", n.name)
 	maps := n.maps.CrashClone()
 	disk := n.disk.CrashClone(rand.New(rand.NewPCG(w.draw(n.name, time.Since(w.began)), 0)), vfs.CrashOptions{})
@@ -195,6 +218,9 @@ func (n *simNode) crash() {
 	}
 	p.restore = func() {
 		n.disk, n.maps = disk, maps
+		if killed {
+			err = errors.Join(err, keepRaftLog(dir, image))
+		}
 		if err := errors.Join(err, os.RemoveAll(dir), os.Rename(image, dir)); err != nil {
 			w.t.Errorf("crash of %s: %v", n.name, err)
 		}
@@ -238,6 +264,9 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 		select {
 		case <-ctx.Done():
 		case <-g.Again():
+		}
+		if p.killed.Load() && g.member != nil {
+			_ = g.member.Raft.Close() // or Stop would wait for handovers, and delay the restart
 		}
 		if err := g.Stop(context.Background()); err != nil || ctx.Err() != nil {
 			return err

@@ -127,13 +127,13 @@ func (t simTurn) endure(fault string) {
 	time.Sleep(oneOf(t.simulation, 0, 8*time.Second))
 }
 
-// crashSoon cuts a node's power during the next command, or shortly after it.
+// crashSoon cuts a node's power, or kills its process, during the next command, or shortly after it.
 func (s *simulation) crashSoon(site *modelSite) (restart func()) {
 	n, crashed := s.node(site), make(chan struct{})
 	after := s.soon()
 	s.tracef("%s: a node will crash in %s", site.name, after)
 	time.AfterFunc(after, func() {
-		n.crash()
+		either(s.world.draw("kill", n.name, after)%2 == 0, n.kill, n.crash)()
 		close(crashed)
 	})
 	return func() {

@@ -45,6 +45,7 @@ type Conn struct {
 	Peer uuid.UUID // the node at the other end; zero on an open stream
 	end  func()
 
+	heard    *atomic.Bool // see Endpoint.Heard
 	opened   time.Time
 	narrowed bool // it has small segments because of Endpoint.Narrow
 }
@@ -71,6 +72,8 @@ type Endpoint struct {
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	cred atomic.Pointer[identity.Credentials]
 	done sync.WaitGroup
+
+	heard sync.Map // an *atomic.Bool by peer
 
 	refusals rate.Sometimes // to be logged
 	refused  atomic.Uint64
@@ -339,6 +342,8 @@ func (s *Stream) drop(who func(*Conn) bool) {
 // track returns c as a connection that ends with the protocol.
 func (s *Stream) track(c *tls.Conn, peer uuid.UUID, narrowed bool) *Conn {
 	conn := &Conn{Conn: c, Peer: peer, opened: time.Now(), narrowed: narrowed}
+	conn.heard = s.e.heardFlag(conn.Peer)
+	conn.heard.Store(true)
 	conn.end = func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -356,15 +361,23 @@ func (s *Stream) track(c *tls.Conn, peer uuid.UUID, narrowed bool) *Conn {
 
 // Dial connects to a node, which shows that it is the one.
 func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
-	c := s.e.cred.Load()
+	ctx, narrowed, done := s.adapt(ctx, node)
+	defer done()
+	t, err := DialNode(ctx, s.dial, s.e.cred.Load(), node, s.protocol)
+	if err != nil {
+		return nil, err
+	}
+	return s.track(t, node, narrowed), nil
+}
+
+// DialNode is Stream.Dial for a process that has no endpoint.
+func DialNode(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error), c *identity.Credentials, node uuid.UUID, protocol string) (*tls.Conn, error) {
 	p, ok := c.Peer(node)
 	if !ok {
 		return nil, fmt.Errorf("%w %s", ErrNoNode, node)
 	}
-	ctx, narrowed, done := s.adapt(ctx, node)
-	defer done()
-	t, err := connect(ctx, s.dial, p.Address, &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, ServerName: p.Name, NextProtos: []string{s.protocol},
+	t, err := connect(ctx, dial, p.Address, &tls.Config{
+		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{c.Certificate}, ServerName: p.Name, NextProtos: []string{protocol},
 		DynamicRecordSizingDisabled: true, // a probe must fill the largest packet from the start
 		InsecureSkipVerify:          true, // the standard check would include dates
 		VerifyConnection: func(state tls.ConnectionState) error {
@@ -377,7 +390,7 @@ func (s *Stream) Dial(ctx context.Context, node uuid.UUID) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("link: node %s at %s: %w", node, p.Address, err)
 	}
-	return s.track(t, node, narrowed), nil
+	return t, nil
 }
 
 // DialAddress connects to whichever node of the cluster listens at an address. It gives up early if

@@ -32,6 +32,31 @@ func (r *Replicator) pace() cluster.Pace {
 	return 0
 }
 
+// detector is a Cluster that knows which nodes are silent.
+type detector interface {
+	Silent() (nodes []uuid.UUID, changed <-chan struct{})
+}
+
+var _ detector = (*cluster.Member)(nil)
+
+// disconnectSilent ends the connections with silent nodes. It returns those nodes, and a channel
+// that is closed when they change.
+func (r *Replicator) disconnectSilent() (silent []uuid.UUID, changed <-chan struct{}) {
+	d, ok := r.cluster.(detector)
+	if !ok {
+		return nil, nil
+	}
+	silent, changed = d.Silent()
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for c := range r.conns {
+		if slices.Contains(silent, c.peer) {
+			c.end(errSilent)
+		}
+	}
+	return silent, changed
+}
+
 // slowNodes returns the nodes to avoid, sorted.
 func (r *Replicator) slowNodes() []replication.NodeID {
 	a, ok := r.cluster.(adviser)

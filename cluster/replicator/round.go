@@ -62,6 +62,7 @@ type round struct {
 	number  uint64
 	peers   []*peer
 	slow    []replication.NodeID
+	silent  []uuid.UUID
 	volumes []*Volume
 
 	takingOver bool // see Volume.takingOver; true if it is for any volume
@@ -77,6 +78,8 @@ func (r *Replicator) run() {
 	beat := time.NewTicker(r.opt.Protocol.AskAgain / 10)
 	defer beat.Stop()
 	var x round
+	var detected <-chan struct{}
+	x.silent, detected = r.disconnectSilent()
 	leased := false
 	moving := 0            // volumes that are being handed over
 	var takeover time.Time // when the one in progress began
@@ -93,6 +96,9 @@ func (r *Replicator) run() {
 				c.beat()
 			}
 			r.mu.RUnlock()
+		case <-detected:
+			x.silent, detected = r.disconnectSilent()
+			all = true
 		case <-r.kick:
 			all = true
 		}

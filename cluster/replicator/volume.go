@@ -385,6 +385,9 @@ func (v *Volume) miss(x *round) {
 			v.node.Absent(replication.NodeID(p.id))
 		}
 	}
+	for _, id := range x.silent {
+		v.node.Absent(replication.NodeID(id))
+	}
 	if x.state != nil {
 		for _, l := range x.state.Leases {
 			if l.Expired {

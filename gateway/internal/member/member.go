@@ -89,7 +89,8 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Member{Raft: raft, opt: o, log: o.Logger, agreed: catalog.NewAgreed(raft, o.Logger), pauses: newPauseDetector()}
+	m := &Member{Raft: raft, opt: o, log: o.Logger, agreed: catalog.NewAgreed(raft, o.Logger)}
+	m.pauses = newPauseDetector(func() time.Duration { return pauseLimit(raft) })
 	m.catalog = catalog.Shared(m.agreed)
 	stream := func(protocol string) (s *link.Stream) {
 		if err == nil {

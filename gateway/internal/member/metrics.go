@@ -21,6 +21,7 @@ var (
 	descTerm    = desc("cluster_term", "Current Raft term; increases with each election.")
 	descApplied = desc("cluster_applied_index", "Index of the last Raft log entry applied on this node.")
 	descHeard   = desc("cluster_last_contact_seconds", "Time since this node's last contact with a quorum; absent if there was none since it started.")
+	descMargin  = desc("cluster_lease_least_margin_seconds", "Least time that was left of this node's lease at a renewal, since the node started; negative if the lease has lapsed.")
 	descNodes   = desc("cluster_nodes", "Cluster nodes by state, as seen by this node: up, joining, draining, or away.", "state")
 	descExpiry  = desc("cluster_certificate_expiry_timestamp_seconds", "When this node's cluster certificate expires, in Unix time.")
 	descSlow    = desc("cluster_node_slow", "1 while the cluster avoids this node because its CPU, disk or link is slow.")
@@ -39,7 +40,7 @@ func (m *Member) Collector() prometheus.Collector { return collector{m.Raft, m.p
 
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descNodes, descExpiry, descSlow, descSync, descPace, descLink} {
+	for _, d := range []*prometheus.Desc{descInSync, descWanted, descLeader, descTerm, descApplied, descHeard, descMargin, descNodes, descExpiry, descSlow, descSync, descPace, descLink} {
 		out <- d
 	}
 }
@@ -61,6 +62,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(descApplied, float64(s.Index))
 	if from := status.Lease.From; !from.IsZero() {
 		gauge(descHeard, max(0, time.Since(from).Seconds()))
+	}
+	if margin, known := m.LeastMargin(); known {
+		gauge(descMargin, margin.Seconds())
 	}
 	slow, latency := 0.0, c.prober.Latency()
 	if m.Slow()[m.ID()] != "" {

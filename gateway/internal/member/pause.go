@@ -8,28 +8,33 @@ import (
 )
 
 const (
-	pulseEvery = 250 * time.Millisecond
-	// longSilence is for how long a node may say nothing before initiators may have gone on by another one: the most impatient wait for 3 s. It is less than the time after which other nodes end its commands
-	// (forward/DESIGN.md, F7).
-	longSilence = 2500 * time.Millisecond
+	pulsesPerLimit = 10
+	// maxPause is how long a node may stand still before initiators may have continued on another
+	// path, whatever its lease. The most impatient ones wait for 3 s.
+	maxPause = 2500 * time.Millisecond
 )
+
+// pauseLimit returns the pause of invariant F8 in forward/DESIGN.md. It ends before other nodes
+// give up on this one, and end its commands.
+func pauseLimit(m *cluster.Member) time.Duration { return min(maxPause, m.SilenceTimeout(m.ID())) }
 
 // pauseDetector notices that the process, or its machine, did not run for a while. What lies in its sockets then may be from initiators that have gone on by other nodes, and have written something newer.
 type pauseDetector struct {
 	beat    atomic.Pointer[cluster.Lease] // of the time when it ran last; it goes by the same clocks as the node's lease
 	resumed atomic.Pointer[time.Time]     // when it ran again after the last long silence; nil: there was none
+	limit   func() time.Duration
 	stop    chan struct{}
 }
 
-func newPauseDetector() *pauseDetector {
-	p := &pauseDetector{stop: make(chan struct{})}
-	p.beat.Store(&cluster.Lease{From: time.Now(), Length: longSilence})
+func newPauseDetector(limit func() time.Duration) *pauseDetector {
+	p := &pauseDetector{limit: limit, stop: make(chan struct{})}
+	p.beat.Store(&cluster.Lease{From: time.Now(), Length: limit()})
 	return p
 }
 
 // run has it beat until stop is closed.
 func (p *pauseDetector) run() {
-	t := time.NewTicker(pulseEvery)
+	t := time.NewTicker(p.limit() / pulsesPerLimit)
 	defer t.Stop()
 	for {
 		select {
@@ -46,7 +51,7 @@ func (p *pauseDetector) at(now time.Time) {
 	if !p.beat.Load().Holds(now) {
 		p.resumed.Store(&now) // before the beat, so that lapsed sees one or the other
 	}
-	p.beat.Store(&cluster.Lease{From: now, Length: longSilence})
+	p.beat.Store(&cluster.Lease{From: now, Length: p.limit()})
 }
 
 // lapsed reports whether there was a long silence after a time, as of now.

@@ -78,6 +78,7 @@ type Interface struct {
 	dialed        uint16
 	conns         []*conn
 	losesLarge    atomic.Bool
+	frozen        atomic.Bool
 	Delay         atomic.Int64 // nanoseconds until what it sends arrives
 }
 
@@ -114,6 +115,15 @@ func (i *Interface) LoseLargePackets(on bool) {
 		i.eachPeerPipe(func(p *pipe) { p.stalled = false })
 	}
 }
+
+// Freeze holds back everything on old and new connections to and from ClusterPort, as when the
+// machine stands still. The data arrives when the freeze ends.
+func (i *Interface) Freeze(on bool) {
+	i.frozen.Store(on)
+	i.eachPeerPipe(func(*pipe) {}) // wakes the readers
+}
+
+func (c *conn) frozen() bool { return c.betweenPeers() && (c.at.frozen.Load() || c.far.frozen.Load()) }
 
 const ethernetFrame = 1500
 
@@ -279,7 +289,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, &net.OpError{Op: "read", Net: "tcp", Err: p.err}
 		case !p.deadline.IsZero() && time.Until(p.deadline) <= 0:
 			return 0, os.ErrDeadlineExceeded
-		case readable && !p.silent && !p.stalled:
+		case readable && !p.silent && !p.stalled && !c.frozen():
 			return p.data.Read(b)
 		case p.deadline.IsZero():
 			p.changed.Wait()
@@ -294,7 +304,9 @@ func (c *conn) Read(b []byte) (int, error) {
 func (c *conn) Write(b []byte) (n int, err error) {
 	c.out.change(func() {
 		c.out.stalled = c.out.stalled || c.loses(b)
-		if c.out.err != nil {
+		if c.out.err != nil && c.out.err != io.EOF && c.frozen() {
+			n = len(b) // the writer cannot know that the other end has closed
+		} else if c.out.err != nil {
 			err = &net.OpError{Op: "write", Net: "tcp", Err: syscall.EPIPE}
 		} else if delay := c.at.Delay.Load(); delay > 0 || len(c.out.delayed) > 0 {
 			n, c.out.delayed = len(b), append(c.out.delayed, bytes.Clone(b))
