@@ -28,7 +28,7 @@ type part struct {
 	match string   // regular expression for "./package TestName"
 	env   []string // for the tests
 	seeds string   // FIRST-LAST: .ci/campaign runs the tests, on the replay build
-	again bool     // it runs the tests of the previous part, with other seeds
+	again bool     // it runs the tests of the previous part, with other seeds or settings
 
 	// A part's inputs follow from its tests. These fields add what its shell command uses. A part
 	// with neither depends on every file.
@@ -46,6 +46,7 @@ var parts = []part{
 	{name: "lint", lane: alone, shell: "make lint"},
 	{name: "test", lane: alone, shell: "make test"},
 	{name: "test-system", lane: alone, shell: "make test-system"},
+	{name: "soak-lease", lane: alone, tier: testtier.Soak, match: ` TestLeaseSoak$`},
 	{name: "upgrades", tier: testtier.Releases},
 	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
@@ -59,6 +60,7 @@ var parts = []part{
 	{name: "lab", tier: testtier.Lab},
 	{name: "site", tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
 	{name: "soak-cluster", tier: testtier.Soak, match: `/e2e .*(Nemesis|Failovers|OwnerKilled|Forwarded)`},
+	{name: "soak-cluster-init", tier: testtier.Soak, again: true, env: []string{initLease}},
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
@@ -84,13 +86,20 @@ const siteMutants = "'^(sites|theft):'"
 // find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
 const firstSiteSeed = 4_000_001
 
-// siteCampaign returns the part that runs the nth 500 of those seeds.
+// initLease gives the clusters of a test the lease that "isergate init" writes: config.InitLease.
+const initLease = "ISERGATE_LEASE=1s"
+
+// siteCampaign returns the part that runs the nth 500 of those seeds. The last two have initLease.
 func siteCampaign(n int) part {
 	first := firstSiteSeed + (n-1)*500
-	return part{
+	p := part{
 		name: fmt.Sprint("soak-sites-", n), lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`,
 		seeds: fmt.Sprintf("%d-%d", first, first+499), again: n > 1,
 	}
+	if n > 4 {
+		p.env = []string{initLease}
+	}
+	return p
 }
 
 // sizes shorten the longest tiers. The tiers' own make targets run them at full size.
