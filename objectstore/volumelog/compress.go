@@ -33,14 +33,17 @@ const randomSkew = 1.1
 // It reads at most 1 KiB.
 func skewOf(frame []byte) float64 {
 	const runs, runBytes = 32, 32
-	var seen [256]uint16
-	n, equalPairs := 0, 0
+	// The frame has usually left the processor's cache. Copying the sample first overlaps the misses.
+	var sample [runs * runBytes]byte
+	n := 0
 	for at := 0; at+runBytes <= len(frame); at += max(len(frame)/runs, runBytes) {
-		for _, c := range frame[at : at+runBytes] {
-			equalPairs += int(seen[c])
-			seen[c]++
-		}
-		n += runBytes
+		n += copy(sample[n:], frame[at:at+runBytes])
+	}
+	var seen [256]uint16
+	equalPairs := 0
+	for _, c := range sample[:n] {
+		equalPairs += int(seen[c])
+		seen[c]++
 	}
 	return float64(equalPairs) / float64(max(n*(n-1)/2/len(seen), 1))
 }

@@ -78,7 +78,7 @@ func (d *Destager) build(b *Builder, s Source, f *flight) ([]byte, home.Object, 
 	}
 	var err error
 	if r := f.relocation(); r != nil {
-		err = r.fill(b)
+		err = r.fill(b, &h)
 	} else {
 		err = b.fill(s, &h, list, f.carried)
 	}

@@ -83,10 +83,11 @@ type Relocation struct {
 	Paid    bool            // the pacer was charged
 }
 
-func (r *Relocation) fill(b *Builder) error {
+func (r *Relocation) fill(b *Builder, h *volumelog.Header) error {
 	if err := b.Reset(len(r.Extents), len(r.Data)); err != nil {
 		return err
 	}
+	b.Name(h.Volume, h.Position()) // so that each frame is summed right after its copy
 	data := r.Data
 	for _, x := range r.Extents {
 		n := home.PayloadOf(&x)

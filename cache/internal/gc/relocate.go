@@ -307,10 +307,18 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*destage.Re
 		} else {
 			object.Extents = extent.Append(object.Extents, 0, x)
 		}
-		object.Data = append(object.Data, pieces[i].Data...) // in place
+		object.Data = appendInPlace(object.Data, pieces[i].Data)
 	}
 	_, err = r.c.integrity.FindDamaged(ctx, slices.Collect(maps.Keys(suspects)))
 	return object, err
+}
+
+// appendInPlace is append that copies nothing if piece already follows data in memory.
+func appendInPlace(data, piece []byte) []byte {
+	if rest := data[len(data):cap(data)]; len(piece) > 0 && len(piece) <= len(rest) && &rest[0] == &piece[0] {
+		return data[:len(data)+len(piece)]
+	}
+	return append(data, piece...)
 }
 
 // isArchived reports whether a recent relocation found an object archived.
