@@ -113,6 +113,7 @@ type scaledVolume struct {
 func (r *scaledRig) volume(size int64, p Policy) *scaledVolume {
 	id := uuid.New()
 	cfg := VolumeConfig{ID: id, Name: id.String(), SizeBytes: size, BlockSize: 4096, Policy: DefaultPolicy, Bucket: objectstore.WithLimit(r.bucket, 32)}
+	cfg.Encrypt = r.e.opt.MasterKeys != nil
 	v := &scaledVolume{Volume: create(r.t, r.e, cfg), t: r.t, stamps: make([]uint64, size/4096)}
 	for block := 0; block < len(v.stamps); block += 16 {
 		v.write(block, 16)

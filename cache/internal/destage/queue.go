@@ -20,10 +20,12 @@ func (d *Destager) Add(recs []Record) {
 	if d.queue.len() == 0 {
 		d.node.setBacklog(d, true)
 	}
+	before := d.unsent
 	for i := range recs {
 		d.pushLocked(&recs[i])
 		d.unsent += int64(recs[i].PayloadBytes)
 	}
+	d.env.Written.Add(d.unsent - before)
 	due = due || d.fullLocked()
 	d.mu.Unlock()
 	if due {

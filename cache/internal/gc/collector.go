@@ -191,7 +191,8 @@ func New(env *work.Env, host Host, p Parts, slots Slots, opt Options) *Collector
 func (c *Collector) Schedule(term *work.Term) {
 	now := time.Now()
 	c.current = &job{c: c, unsettled: true, changed: now, settled: now, retry: backoff.New(c.opt.Idle, time.Hour)}
-	c.destage.Shortage.OnFull(c.task.Wake) // the job of a settled volume has no timer
+	c.current.churn = c.home.Counters.Churn.Load() // earlier terms do not count for the write rate
+	c.destage.Shortage.OnFull(c.task.Wake)         // the job of a settled volume has no timer
 	term.Add(&c.task, c.current)
 	term.Add(&c.copying, work.NoJob{})
 	term.Add(&c.defragmenting, &defragmentJob{c: c, churn: c.home.Counters.Churn.Load()})

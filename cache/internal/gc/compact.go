@@ -15,18 +15,22 @@ import (
 // victims chooses the objects to compact, oldest data first, so that data of one age stays together.
 func (y *cycle) victims(in *inventory) []candidate {
 	start, goal, merge, least := spaceLimit, spaceLimit, mergeSmall, y.c.opt.MinBytes
+	slack := y.slack
 	switch {
 	case y.kind == cycleFull:
 		start, goal, merge, least = spaceFull, spaceFull, 2, 0
 	case slices.ContainsFunc(in.candidates, func(c candidate) bool { return c.pinned && !c.lasting }):
-		start, goal = spacePinned, spacePinned
+		start, goal, slack = spacePinned, spacePinned, slack/2
 	case y.kind == cycleIdle:
 		goal = spaceIdle
 	}
 	size, useful := spaceOf(in.candidates)
+	if slack > 0 && size > start*useful {
+		start, goal, y.yielded = start+slack, start+slack, true
+	}
 	var excess, overflow int64 // garbage above the goal, and above the ceiling
 	if size > start*useful && size-useful >= float64(least) {
-		excess, overflow = int64(size-goal*useful), int64(size-spaceCeiling*useful)
+		excess, overflow = int64(size-goal*useful), int64(size-(spaceCeiling+slack)*useful)
 	}
 	slices.SortFunc(in.candidates, func(a, b candidate) int { return cmp.Compare(b.benefit(in.At.LSN), a.benefit(in.At.LSN)) })
 	var victims, small, smallPinned []candidate

@@ -27,6 +27,8 @@ type cycle struct {
 	retention Retention
 	tariff    tariff // zero on request, and while writes wait for space
 	report    Report
+	slack     float64 // see yieldedSpace
+	yielded   bool    // it has left garbage because of the slack
 
 	// Of a rescue.
 	requested   bool  // by Collect
@@ -49,6 +51,7 @@ func (y *cycle) readRetention(ctx context.Context) {
 func (y *cycle) run(ctx context.Context) error {
 	c := y.c
 	y.readRetention(ctx)
+	y.slack = y.yieldedSpace(time.Now())
 	if y.kind != cycleFull && !c.throttle.slowing() {
 		y.tariff = c.tariff()
 	}

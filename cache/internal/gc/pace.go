@@ -10,10 +10,12 @@ import (
 )
 
 const (
-	// A node is loaded for loadLasts after it has served loadIOPS for loadSample.
-	loadIOPS   = 500
-	loadSample = 100 * time.Millisecond
-	loadLasts  = time.Second
+	// A node is loaded for loadLasts after it has served loadIOPS for loadSample, or taken writes
+	// that fill loadObjects a second.
+	loadIOPS    = 500
+	loadObjects = 4
+	loadSample  = 100 * time.Millisecond
+	loadLasts   = time.Second
 
 	// catchUp is how many times faster than writes produce garbage a loaded node removes it.
 	catchUp = 4
@@ -34,8 +36,8 @@ type pace struct {
 	rest time.Duration // times the working time
 
 	// These belong to the caller of wait.
-	firstChurn, churn, commands int64 // the counters: at the start, and at the last sample
-	sampled, loadedUntil        time.Time
+	firstChurn, churn, commands, written int64 // the counters: at the start, and at the last sample
+	sampled, loadedUntil                 time.Time
 
 	mu        sync.Mutex // guards the rest
 	inFlight  int
@@ -44,7 +46,7 @@ type pace struct {
 
 func newPace(c *Collector, rest time.Duration) *pace {
 	churn := c.home.Counters.Churn.Load()
-	return &pace{c: c, rest: rest, firstChurn: churn, churn: churn, commands: c.env.Activity.Load(), sampled: time.Now()}
+	return &pace{c: c, rest: rest, firstChurn: churn, churn: churn, commands: c.env.Activity.Load(), written: c.env.Written.Load(), sampled: time.Now()}
 }
 
 // wait returns when the next object may start. The earlier ones remove so many bytes of garbage.
@@ -60,13 +62,16 @@ func (p *pace) wait(ctx context.Context, garbage int64) error {
 func (p *pace) allows(now time.Time, garbage int64) bool {
 	c := p.c
 	failing := c.destage.Failing() || c.home.Gate.Closed() != nil
-	churn, commands := c.home.Counters.Churn.Load(), c.env.Activity.Load()
+	churn, commands, written := c.home.Counters.Churn.Load(), c.env.Activity.Load(), c.env.Written.Load()
 	elapsed := now.Sub(p.sampled)
-	if float64(commands-p.commands) >= loadIOPS*max(elapsed, loadSample).Seconds() || churn != p.churn && c.integrity.NeedsObject() {
+	seconds := max(elapsed, loadSample).Seconds()
+	loaded := float64(commands-p.commands) >= loadIOPS*seconds || float64(written-p.written) >= loadObjects*float64(c.env.MaxObjectBytes)*seconds
+	writesWait := churn != p.churn && c.integrity.NeedsObject()
+	if loaded || writesWait {
 		p.loadedUntil = now.Add(loadLasts)
 	}
 	if elapsed >= loadSample {
-		p.churn, p.commands, p.sampled = churn, commands, now
+		p.churn, p.commands, p.written, p.sampled = churn, commands, written, now
 	}
 
 	p.mu.Lock()

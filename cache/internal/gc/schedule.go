@@ -41,6 +41,8 @@ type job struct {
 	unsettled            bool  // an idle cycle must follow, however little changes
 	blocked              bool  // the last cycle could only measure
 
+	writes writeRate
+
 	// Of busy cycles.
 	cycleTime time.Duration // of the last one
 	outrun    bool          // the next was due before that one ended
@@ -90,6 +92,7 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 		if j.churn == j.churnSurveyed && !j.unsettled {
 			j.settled = now
 		}
+		j.writes.add(now, churn-j.churn)
 		j.churn, j.changed = churn, now
 	}
 	r := &c.rescuer
@@ -182,7 +185,7 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 		j.cycleTime, j.outrun = now.Sub(began), meanwhile >= max(j.live/busyFraction, busyMinimum*c.opt.MinBytes)
 		j.peakChurn = max(j.peakChurn, float64(meanwhile)/max(j.cycleTime, time.Second).Seconds())
 	case cycleIdle, cycleFull:
-		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, false, sweeps, now
+		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, y.yielded, sweeps, now
 		j.expiry = expiry{collected: table}
 	}
 	// A cycle that only begins grace periods, as the first of a term does, proves nothing.

@@ -26,14 +26,16 @@ const (
 type throttle struct {
 	rate atomic.Int64 // bytes per second; 0: writes are not slowed
 
-	mu         sync.Mutex // guards the rest
-	limit      int64      // stored bytes; 0 before the first survey
-	pinned     int64      // bytes, at the last survey
-	armed      bool       // that survey found much garbage, and collection works
-	countsDead bool       // the grace period is short
-	ceiling    int64      // the value of Counters.Uploaded at which the limit is reached
-	ramp       int64      // the room below which writes are slowed
-	backlog    int64      // the most room that dirty data and its compaction take in advance
+	mu         sync.Mutex    // guards the rest
+	limit      int64         // stored bytes; 0 before the first survey
+	pinned     int64         // bytes, at the last survey
+	armed      bool          // that survey found much garbage, and collection works
+	countsDead bool          // the grace period is short
+	ceiling    int64         // the value of Counters.Uploaded at which the limit is reached
+	ramp       int64         // the room below which writes are slowed
+	backlog    int64         // the most room that dirty data and its compaction take in advance
+	allowed    float64       // garbage per live byte
+	lingers    time.Duration // how long an unused object stays
 	horizon    time.Duration
 	nextSlot   time.Time // of a write
 	delayed    time.Time // when one last had to wait
@@ -59,10 +61,12 @@ func (y *cycle) limitWrites(l load, pinned, uploaded int64) {
 	allowed := max(garbageFactor*l.live, garbageObjects*c.env.MaxObjectBytes)
 	backlog := allowed / 4
 	grace := max(c.opt.Grace, y.longestGrace())
+	var slack int64
 	if grace <= shortGrace {
 		l.garbage, backlog = l.garbage+l.dead, allowed
 	} else { // little beside the dead objects, and it keeps a small volume at full speed
 		allowed += int64(y.peakChurn * grace.Seconds() / 8)
+		slack = int64(y.slack * float64(l.live))
 	}
 	t.mu.Lock()
 	// Writes are not to blame for the garbage of a discard, a deleted snapshot or an earlier term. The
@@ -71,9 +75,10 @@ func (y *cycle) limitWrites(l load, pinned, uploaded int64) {
 	if t.limit > 0 {
 		earlier = t.limit + max(t.pinned-pinned, 0)
 	}
-	t.limit, t.pinned = max(l.live+allowed, min(earlier, l.live+l.garbage+max(allowed, l.garbage)/2)), pinned
+	t.limit, t.pinned = max(l.live+allowed+slack, min(earlier, l.live+l.garbage+max(allowed, l.garbage)/2)), pinned
 	t.armed, t.ceiling, t.ramp = l.garbage > allowed/16, uploaded+t.limit-l.live-l.garbage-allowed/32, allowed/2
 	t.horizon, t.backlog, t.countsDead = max(y.cycleTime, time.Second), backlog, grace <= shortGrace
+	t.allowed, t.lingers = float64(allowed)/float64(max(l.live, 1)), 2*t.horizon+grace
 	t.mu.Unlock()
 	c.adjustWrites()
 }

@@ -33,6 +33,7 @@ var (
 type Node struct {
 	FormatLevel atomic.Int32
 	Activity    atomic.Int64 // grows with each journaled write and each read of uploaded data
+	Written     atomic.Int64 // payload bytes of the records that were queued for upload, also by replicas
 	Pacer       *fair.Pacer  // of uploads; each object is charged once, not per retry
 
 	MaxObjectBytes int64
