@@ -184,7 +184,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	for i := range sources {
 		sources[i] = &destage.JournalSource{Journal: e.journal}
 	}
-	e.destage = destage.NewNode(destage.Options{MaxObjectAge: opt.MaxObjectAge, Parallel: opt.DestageParallel}, sources...)
+	e.destage = destage.NewNode(destage.Options{MaxObjectAge: opt.MaxObjectAge, Parallel: opt.DestageParallel, MaxParallel: opt.DestageParallelMax}, sources...)
 	e.jobs = work.NewScheduler(e.ctx)
 	go e.space.run(e.ctx)
 	ok = true
@@ -197,6 +197,15 @@ func (o *Options) building(cores int) int { return min(max(1, cores/2), o.object
 
 // objectBuffers returns how many objects of one bucket may be in memory.
 func (o *Options) objectBuffers() int { return int(max(4, o.ArenaBytes/2/o.MaxObjectBytes)) }
+
+// spareBuffers returns how many more objects of one bucket may be in memory while uploads are widened.
+// One would not do, because an encoded object counts twice.
+func (o *Options) spareBuffers() int {
+	if n := int(o.DestageSpareBytes / o.MaxObjectBytes); n >= 2 {
+		return n
+	}
+	return 0
+}
 
 // aheadBytes bounds Engine.ahead. It is twice what one batch of the journal takes, so that the device is never idle,
 // and a sync waits for no more than that.
@@ -309,7 +318,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 	v.home.Describe(cfg.Name, cfg.BlockSize)
 	v.tier = tier.New(&v.env, tierHost{v}, v.home, e.tier, v.outlet.fetcher)
 	v.segs.entered = e.tier.JournalAdvanced
-	v.destage = destage.New(&v.env, destageHost{v}, v.home, e.destage, v.outlet.builders, settingsOf(cfg.Name, cfg.recorded(), cfg.Compress))
+	v.destage = destage.New(&v.env, destageHost{v}, v.home, e.destage, v.outlet.lanes, settingsOf(cfg.Name, cfg.recorded(), cfg.Compress))
 	v.integrity = integrity.New(&v.env, integrityHost{v}, v.home, v.destage, &e.integrity)
 	v.integrity.SetNeedsObject(eff.Flush == Object)
 	parts := gc.Parts{Home: v.home, Tier: v.tier, Destage: v.destage, Integrity: v.integrity}

@@ -39,6 +39,13 @@ type Options struct {
 	BucketRequests    int           // requests that each bucket runs at a time; read-ahead leaves a quarter free; default 32
 	CheckpointObjects int           // objects between two checkpoints in the bucket, more if the map is large; default 256
 
+	// DestageParallelMax is how far a volume's uploads widen while they are behind and that helps. The
+	// default is 32, or DestageParallel if that is set.
+	DestageParallelMax int
+	// DestageSpareBytes is each bucket's memory for uploads beyond DestageParallel, and is held only
+	// while they run. The default is half of ArenaBytes; negative: none.
+	DestageSpareBytes int64
+
 	Collection CollectionOptions
 	Scrub      ScrubOptions
 	Mirrors    Mirrors // may be nil
@@ -107,6 +114,8 @@ func (o *Options) EnsureDefaults() {
 	if o.MaxObjectAge == 0 {
 		o.MaxObjectAge = 5 * time.Second
 	}
+	def(&o.DestageSpareBytes, o.ArenaBytes/2)
+	o.DestageParallelMax = cmp.Or(o.DestageParallelMax, o.DestageParallel, 32)
 	if o.DestageParallel == 0 {
 		o.DestageParallel = 8
 	}
@@ -157,6 +166,7 @@ func (o *Options) Validate() error {
 	fault(o.MaxObjectBytes < 64<<10 || o.MaxObjectBytes > 256<<20, "object size %d: 64 KiB to 256 MiB", o.MaxObjectBytes)
 	fault(o.MaxObjectAge < 0 || o.UnmetAfter < 0 || o.CommandWait < 0 || o.Collection.Idle < 0, "a duration is negative")
 	fault(o.DestageParallel < 1 || o.DestageParallel > 256, "%d parallel PUTs: 1 to 256", o.DestageParallel)
+	fault(o.DestageParallelMax < 0 || o.DestageParallelMax > max(256, o.DestageParallel), "at most %d parallel PUTs: 1 to 256", o.DestageParallelMax)
 	fault(o.CheckpointObjects < 1, "checkpoint every %d objects: at least 1", o.CheckpointObjects)
 	faults = append(faults, checkFormatLevel(cmp.Or(o.FormatLevel, volumelog.Format2)))
 	return errors.Join(faults...)

@@ -10,10 +10,10 @@ import (
 
 // outlet is what the volumes of one bucket share. A bucket that hangs holds nothing of the others.
 type outlet struct {
-	link     *home.Link
-	fetcher  *tier.Fetcher
-	builders *destage.Builders
-	slots    gc.Slots
+	link    *home.Link
+	fetcher *tier.Fetcher
+	lanes   *destage.Lanes
+	slots   gc.Slots
 
 	// room bounds what reads that wait for the bucket hold of the memory for reads: half of it.
 	// Reads of other buckets and of the journal go on in the rest. See shareOf.
@@ -29,8 +29,8 @@ func (e *Engine) outletOf(url string) *outlet {
 	if o == nil {
 		o = &outlet{
 			link: home.NewLink(), fetcher: e.tier.NewFetcher(), roomTurn: fair.NewSlots(1),
-			slots:    gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
-			builders: destage.NewBuilders(e.opt.objectBuffers()),
+			slots: gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
+			lanes: e.destage.NewLanes(e.opt.objectBuffers(), e.opt.spareBuffers(), e.opt.BucketRequests),
 		}
 		o.room.limit = allMemory / 2
 		e.outlets[url] = o

@@ -43,11 +43,12 @@ func (d *Destager) skipsCompression(f *flight, payload int) bool {
 	if !ok || payload < minRatedBytes || f.carried != nil || !host.Backlogged() {
 		return false
 	}
-	c := d.builders
+	c := d.lanes.builders
+	_, lent := d.lanes.width()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := &c.rates
-	senders, compressors := float64(min(d.node.opt.Parallel, c.size-c.doubled)), float64(cap(d.node.sources))
+	senders, compressors := float64(min(d.node.opt.Parallel, c.size-c.doubled)+lent), float64(cap(d.node.sources))
 	linkIsFaster := senders*r.send.bytes*r.compress.seconds > min(senders, compressors)*r.compress.bytes*r.send.seconds
 	if !linkIsFaster || r.skipped == maxSkipped {
 		return false

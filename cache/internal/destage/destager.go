@@ -18,6 +18,7 @@ import (
 type Options struct {
 	MaxObjectAge time.Duration // for volumes without a recovery point
 	Parallel     int           // PUTs in flight per volume
+	MaxParallel  int           // the most that a volume widens to; up to Parallel, it never does
 }
 
 // Node is what the destagers of an engine share. Safe for concurrent use.
@@ -90,11 +91,11 @@ type Host interface {
 type Destager struct {
 	Shortage Shortage
 
-	env      *work.Env
-	host     Host
-	home     *home.Home
-	node     *Node
-	builders *Builders
+	env   *work.Env
+	host  Host
+	home  *home.Home
+	node  *Node
+	lanes *Lanes
 
 	kick      work.Signal
 	uploading work.Pausable // runs the loop; a rescue pauses it and takes its place
@@ -128,10 +129,10 @@ type Destager struct {
 	flights []*flight  // guarded by landing; in order of sequence number
 }
 
-// New returns the destager of a volume. The builders are those of the volume's bucket.
-func New(env *work.Env, host Host, h *home.Home, node *Node, builders *Builders, s Settings) *Destager {
+// New returns the destager of a volume. The lanes are those of the volume's bucket.
+func New(env *work.Env, host Host, h *home.Home, node *Node, lanes *Lanes, s Settings) *Destager {
 	return &Destager{
-		env: env, host: host, home: h, node: node, builders: builders,
+		env: env, host: host, home: h, node: node, lanes: lanes,
 		kick: make(work.Signal, 1), changed: make(chan struct{}), settings: settingsState{Settings: s},
 	}
 }

@@ -93,7 +93,7 @@ func (d *Destager) build(b *Builder, s Source, f *flight) ([]byte, home.Object, 
 	if payload >= minRatedBytes {
 		b.sending = sending{f, len(body), time.Now()}
 		if compress {
-			d.builders.compressed(payload, time.Since(filled))
+			d.lanes.builders.compressed(payload, time.Since(filled))
 		}
 	}
 	h.Extents = slices.Clone(h.Extents) // the builder is reused before the object enters the map

@@ -90,9 +90,18 @@ func (d *Destager) RestoreSettings(ctx context.Context, current, record Settings
 }
 
 // uploadAhead is how many objects may be uploaded beyond the first one that is not stored. A
-// restore relies on it to tell a lost object from an interrupted upload. The factor keeps the
-// other connections busy during one slow request.
-func (d *Destager) uploadAhead() uint64 { return 2 * uint64(d.node.opt.Parallel) }
+// restore relies on it to tell a lost object from an interrupted upload. It is a promise for the
+// whole epoch, so it covers the greatest width.
+func (d *Destager) uploadAhead() uint64 {
+	return uint64(max(2*d.node.opt.Parallel, d.node.opt.MaxParallel))
+}
+
+// window is the part of uploadAhead that the present width uses. The factor keeps the other
+// connections busy during one slow request.
+func (d *Destager) window() uint64 {
+	width, _ := d.lanes.width()
+	return min(2*uint64(width), d.uploadAhead())
+}
 
 // syncSettings stores the settings if the epoch is new or they have changed. The loop calls it
 // before each upload, so the bucket never holds a write without its policy.

@@ -21,8 +21,9 @@ type flight struct {
 	table    *volumelog.SnapshotTable // the new one, if the flight edits it
 	object   home.Object              // set when it was put
 	carried  *Relocation              // in a rescue: old data that the last record writes again
-	paid     bool                     // the pacer was charged
-	released bool                     // see releases
+	builders *Builders
+	paid     bool // the pacer was charged
+	released bool // see releases
 	done     bool
 }
 
@@ -33,7 +34,7 @@ func (d *Destager) newFlight(recs []Record) *flight {
 			d.size = max(d.size, p.Effect.Size)
 		}
 	}
-	f := &flight{seq: d.nextSeq, recs: recs, sizeAt: d.size}
+	f := &flight{seq: d.nextSeq, recs: recs, sizeAt: d.size, builders: d.lanes.builders}
 	d.nextSeq++
 	d.landing.Lock()
 	defer d.landing.Unlock()
@@ -59,7 +60,7 @@ func (d *Destager) Run(ctx context.Context) {
 func (d *Destager) uploadQueue(ctx context.Context) {
 	var flying sync.WaitGroup
 	defer flying.Wait()
-	slots := make(chan struct{}, d.node.opt.Parallel)
+	lanes := volumeLanes{d: d, freed: make(work.Signal, 1)}
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for ctx.Err() == nil {
@@ -102,36 +103,45 @@ func (d *Destager) uploadQueue(ctx context.Context) {
 			}
 			continue
 		}
-		if d.Await(ctx, func() bool { return d.nextSeq <= d.head+d.uploadAhead() }) != nil {
+		if d.Await(ctx, func() bool { return d.nextSeq <= d.head+d.window() }) != nil {
 			return
 		}
-		select {
-		case slots <- struct{}{}:
-		case <-ctx.Done():
+		lane := lanes.take(ctx, recs)
+		if lane == nil {
 			return
 		}
 		f := d.newFlight(recs)
+		f.builders = lane.builders
 		d.depart(recs)
-		flying.Add(1)
-		go func() {
-			defer flying.Done()
-			defer func() { <-slots }()
-			if recs[0].Edit() != nil {
-				d.uploadEdit(ctx, f)
-			} else if d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error { return d.put(ctx, f, turn) }) == nil {
-				d.landed(ctx, f)
-			}
-		}()
+		flying.Go(func() { lanes.give(lane, d.upload(ctx, f, lane)) })
 	}
+}
+
+// upload stores a flight's object, with retries, and reports whether it could.
+func (d *Destager) upload(ctx context.Context, f *flight, a *lane) bool {
+	if f.recs[0].Edit() != nil {
+		return d.uploadEdit(ctx, f)
+	}
+	err := d.retryFlight(ctx, f, func(ctx context.Context, turn bool) error {
+		err := d.put(ctx, f, turn)
+		if err != nil && ctx.Err() == nil {
+			d.lanes.fail(a)
+		}
+		return err
+	})
+	if err == nil {
+		d.landed(ctx, f)
+	}
+	return err == nil
 }
 
 // put builds the object and puts it. The object is the same at every attempt.
 func (d *Destager) put(ctx context.Context, f *flight, turn bool) error {
-	b, err := d.builders.Take(ctx)
+	b, err := f.builders.Take(ctx)
 	if err != nil {
 		return err
 	}
-	defer d.builders.Give(b)
+	defer f.builders.Give(b)
 	if err := d.home.Gate.Closed(); err != nil && !turn {
 		return err // it was closed while this one waited for memory
 	}

@@ -101,7 +101,7 @@ func New(t testing.TB, c Config) *Volume {
 	v.Must(err)
 	v.Tier = tier.New(&v.Env, h, v.Home, cache, cache.NewFetcher())
 	uploads := destage.NewNode(destage.Options{MaxObjectAge: time.Second, Parallel: 4}, source{v})
-	v.Destage = destage.New(&v.Env, h, v.Home, uploads, destage.NewBuilders(4), destage.Settings{Name: "v", Ack: "local", Flush: "local", OnUnmet: "block"})
+	v.Destage = destage.New(&v.Env, h, v.Home, uploads, uploads.NewLanes(4, 0, 32), destage.Settings{Name: "v", Ack: "local", Flush: "local", OnUnmet: "block"})
 	v.Integrity = integrity.New(&v.Env, h, v.Home, v.Destage, &integrity.Node{FS: disk, Dir: "/damage", ScrubInterval: c.Scrub, ScrubReadPeriod: c.Scrub})
 
 	v.Term = work.NewScheduler(ctx).Begin(ctx)
