@@ -38,7 +38,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 	for i, step := range []struct{ keys, move, warning string }{
 		{keys: `data_dir: DIR/d, portals: ["127.0.0.1:0"], bucket.url: "file://DIR/a", cache.journal: 160MiB, cache.segment: 32MiB, cache.read_cache: 96MiB`},
 		{keys: `cache.segment: 40MiB, cache.read_cache: 64MiB, cache.arena: 32MiB, cache.map_memory: 16MiB, cache.read_cache_memory: 16MiB,
-			cache.dirty_budget: 16MiB, cache.object: 1MiB, cache.object_age: 1s, cache.destage_parallel: 1, cache.unmet_after: 30s, cache.command_wait: 60s,
+			cache.dirty_budget: 16MiB, cache.object: 1MiB, cache.object_age: 1s, cache.destage_parallel: 1, cache.destage_parallel_max: 2, cache.unmet_after: 30s, cache.command_wait: 60s,
 			cache.journal_dir: DIR/j, cache.no_syncfs: true, memory: 768MiB, name: other, open: true, deletion_delay: 7d, api.socket: DIR/s, log.level: warn, log.format: json,
 			iscsi.require_discovery_chap: true, iscsi.max_sessions: 64, iscsi.max_logins: 64, iser.memory: 64MiB, iser.no_crc: true, iser.no_send_invalidate: true,
 			gc.manual: true, gc.grace: 1h, gc.min_age: 1h, gc.keeps_deleted: true, gc.keep_tombstones: 14d, encryption.key_file: DIR/key,

@@ -186,6 +186,8 @@ type Cache struct {
 	DestageParallel int           `yaml:"destage_parallel"`
 	UnmetAfter      time.Duration `yaml:"unmet_after"`
 	CommandWait     time.Duration `yaml:"command_wait"`
+	// DestageParallelMax is how far uploads widen by themselves; default: DestageParallel if set, or 32.
+	DestageParallelMax int `yaml:"destage_parallel_max"`
 	// JournalDir and ReadCacheDir are existing directories on other disks; empty: the data directory.
 	JournalDir   string `yaml:"journal_dir"`
 	ReadCacheDir string `yaml:"read_cache_dir"`
@@ -579,6 +581,12 @@ func (c *Config) MirrorMemory() units.Size {
 	return max(leastMirrorMemory, min(c.Memory-c.neededMemory(), c.Memory/8))
 }
 
+// SpareUploadMemory is the part of Heap for a bucket's uploads beyond cache.destage_parallel: what the
+// other parts leave, up to half of the arena. Like MirrorMemory, it is not reserved.
+func (c *Config) SpareUploadMemory() units.Size {
+	return max(0, min(c.Memory-c.neededMemory(), c.Cache.Arena/2))
+}
+
 // partsMemory is the smallest valid Memory.
 func (c *Config) partsMemory() units.Size {
 	return c.Cache.Arena + max(c.Cache.Arena/2, 4*c.Cache.Object) + c.Cache.MapMemory + c.Cache.ReadCacheMemory + c.ISER.Memory + otherMemory
@@ -649,8 +657,11 @@ func (c *Cache) complete(demo bool, memory units.Size, fault faultFunc) {
 			fault(d.key, "%s is outside %s to %s", *d.value, d.least, d.most)
 		}
 	}
+	c.DestageParallelMax = cmp.Or(c.DestageParallelMax, c.DestageParallel, 32)
 	c.DestageParallel = cmp.Or(c.DestageParallel, 8)
 	if c.DestageParallel < 1 || c.DestageParallel > 256 {
 		fault("cache.destage_parallel", "%d is outside 1 to 256", c.DestageParallel)
+	} else if c.DestageParallelMax < c.DestageParallel || c.DestageParallelMax > 256 {
+		fault("cache.destage_parallel_max", "%d is outside %d (cache.destage_parallel) to 256", c.DestageParallelMax, c.DestageParallel)
 	}
 }

@@ -74,6 +74,7 @@ cache:
   object: 4MiB
   object_age: 500ms
   destage_parallel: 4
+  destage_parallel_max: 12
   unmet_after: 5s
   command_wait: 15s
   no_syncfs: true
@@ -135,7 +136,7 @@ func TestLoadFull(t *testing.T) {
 		ISCSI:         ISCSI{true, 100, 10},
 		ISER:          ISER{64 * units.MiB, true, true},
 		Cache: Cache{8 * units.GiB, 32 * units.MiB, 64 * units.MiB, 128 * units.MiB, 100e9, 256 * units.MiB, units.GiB, 4 * units.MiB,
-			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, "/mnt/nvme", "/mnt/ssd", true},
+			500 * time.Millisecond, 4, 5 * time.Second, 15 * time.Second, 12, "/mnt/nvme", "/mnt/ssd", true},
 		Destage: Destage{100 << 20, "Europe/Berlin", []Window{{
 			days: [7]bool{time.Monday: true, time.Tuesday: true, time.Wednesday: true, time.Thursday: true, time.Friday: true},
 			from: 8 * 60, to: 18 * 60, rate: 50 << 20, text: "mon-fri 08:00-18:00",
@@ -469,5 +470,25 @@ func TestErrorListIsBounded(t *testing.T) {
 	_, err := Load(path, Flags{})
 	if lines := strings.Split(fmt.Sprint(err), "\n"); len(lines) != 101 || !strings.Contains(lines[100], "50 more errors") {
 		t.Errorf("%d lines, ending with %q", len(lines), lines[len(lines)-1])
+	}
+}
+
+func TestUploadWidth(t *testing.T) {
+	for _, c := range []struct {
+		cache Cache
+		most  int // 0: refused
+		spare units.Size
+	}{
+		{Cache{}, 32, 128 * units.MiB},
+		{Cache{DestageParallel: 8}, 8, 128 * units.MiB},
+		{Cache{Arena: units.GiB}, 32, 0},
+		{Cache{DestageParallelMax: 4}, 0, 0},
+	} {
+		config := Config{Cache: c.cache}
+		if faults := config.Complete(); (faults != nil) != (c.most == 0) {
+			t.Errorf("%+v: faults %v", c, faults)
+		} else if faults == nil && (config.Cache.DestageParallelMax != c.most || config.SpareUploadMemory() != c.spare) {
+			t.Errorf("%+v: up to %d uploads, in %s more", c, config.Cache.DestageParallelMax, config.SpareUploadMemory())
+		}
 	}
 }
