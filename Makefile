@@ -14,7 +14,7 @@
 # make test-race-sites  only the gateway package, with its simulated sites, under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   I/O beside tgt and the last release, in about 17 minutes; BENCHFLAGS=-help lists the options
+# make bench   I/O beside Ceph, tgt and the last release, in about 15 minutes; BENCHFLAGS=-help lists the options
 # make figures measures and rewrites the figures in the manual and the README
 # make reference-site  simulates the reference site, and rewrites its bill there, in about an hour
 # make reference-reads only its reads, in about four minutes
@@ -118,7 +118,12 @@ soak: test-soak
 fuzz:
 	.ci/fuzz
 
-BENCH = go run ./cmd/isergate-bench -dir /var/tmp -against "$$(.ci/release $$(awk 'END { print $$2 }' internal/testtier/releases.txt))"
+BENCH = go run ./cmd/isergate-bench -dir /var/tmp -fio "$$(cmd/isergate-bench/build-fio)" -against "$$(.ci/release $$(awk 'END { print $$2 }' internal/testtier/releases.txt))"
+
+.PHONY: install-bench
+install-bench:
+	.ci/install bench
+	cmd/isergate-bench/build-fio
 
 # As root, for tgtd. Nothing else should run on the machine.
 bench: build

@@ -62,20 +62,24 @@ func small(t *testing.T) Options {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	return Options{Isergate: binary, Dir: dir, Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: minJournal, NoTgt: true}
+	return Options{Isergate: binary, Dir: dir, Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: minJournal, Lease: 4 * time.Second, NoTgt: true, smallVolumes: 3}
 }
 
 func TestRunSteady(t *testing.T) {
 	o := small(t)
-	o.Parts.Steady = true
+	o.Parts.Steady, o.Cases = true, "read|write|commit|mixed"
+	o.Progress = t.Output()
 	r, err := run(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
 	for _, w := range workloads {
+		if w.mode == pause {
+			continue
+		}
 		for _, name := range w.targets {
-			absent := slices.Contains([]string{release, peerTgt, oursByFio, tgtByFio}, name)
+			absent := slices.Contains([]string{release, peerTgt, releaseOwner, peerCeph}, name)
 			if m := r.series(w, name).Median; absent == (m.Operations > 0 && m.P99 > 0) {
 				t.Errorf("%s on %s: %+v", w.name, name, m)
 			}
@@ -84,8 +88,8 @@ func TestRunSteady(t *testing.T) {
 			t.Errorf("no table has %s", w.name)
 		}
 	}
-	if len(r.Notes) != 3 {
-		t.Errorf("want notes on the release, tgt and fio: %q", r.Notes)
+	if len(r.Notes) != 5 {
+		t.Errorf("want notes on the release, Ceph, tgt, fio and ageing: %q", r.Notes)
 	}
 }
 
@@ -94,7 +98,7 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"surplus"}, {"-nonsense"}} {
+	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"-figures", "saved", "-size", "16MiB"}, {"surplus"}, {"-nonsense"}} {
 		var problems bytes.Buffer
 		if err := command(t.Context(), args, &problems, &problems); !errors.Is(err, errUsage) || problems.Len() == 0 {
 			t.Errorf("%q: %v, %s", args, err, &problems)

@@ -3,25 +3,33 @@ package main
 import (
 	"context"
 	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 )
 
 // newCluster starts three nodes. The arguments are those of newGateway.
 func (h *harness) newCluster(ctx context.Context, bucket string, journal int64, more string, env []string) (nodes []*gateway, err error) {
+	lease, err := h.lease(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for i := range 3 {
 		port, err := h.holdPort()
 		if err != nil {
 			return nil, err
 		}
-		settings := fmt.Sprintf("cluster:\n  listen: 127.0.0.1:%d\n", port)
-		if h.o.Lease > 0 {
-			settings += fmt.Sprintf("  lease: %v\n", h.o.Lease)
-		}
-		g, err := h.newGateway(ctx, fmt.Sprintf("node%d", i+1), bucket, journal, more+settings, env)
+		name := fmt.Sprint("node", i+1)
+		settings := fmt.Sprintf("name: %s\ncluster:\n  listen: 127.0.0.1:%d\n  lease: %v\n", name, port, lease)
+		g, err := h.newGateway(ctx, name, bucket, journal, more+settings, env)
 		if err != nil {
 			return nil, err
 		}
+		g.lease = lease
 		if nodes = append(nodes, g); i == 0 {
 			err = g.client.InitCluster(ctx)
 		} else {
@@ -40,6 +48,27 @@ func (h *harness) newCluster(ctx context.Context, bucket string, journal int64, 
 	return nodes, nil
 }
 
+// lease returns -lease, or else the lease in the configuration that the binary's "init" writes.
+func (h *harness) lease(ctx context.Context) (time.Duration, error) {
+	if h.o.Lease > 0 {
+		return h.o.Lease, nil
+	}
+	dir := filepath.Join(h.dir, "init")
+	args := []string{"init", "--dir", dir, "--data-dir", dir + "-data", "--bucket", "file://" + dir + "-bucket", "--journal", "256MiB", "--read-cache", "64MiB"}
+	for _, listener := range []string{"api", "cluster", "dashboard", "metrics", "portal"} {
+		port, err := h.holdPort()
+		if err != nil {
+			return 0, err
+		}
+		args = append(args, fmt.Sprintf("--%s-port=%d", listener, port))
+	}
+	if out, err := exec.CommandContext(ctx, h.o.Isergate, args...).CombinedOutput(); err != nil {
+		return 0, fmt.Errorf("isergate init, which chooses the lease unless -lease is given: %w: %s", err, out)
+	}
+	c, err := config.Load(filepath.Join(dir, "isergate.yaml"), config.Flags{})
+	return c.Cluster.Lease, err
+}
+
 // member waits until the gateway serves as the member of a cluster.
 func (g *gateway) member(ctx context.Context) error {
 	return poll(ctx, startPatience, func() (bool, error) {
@@ -55,19 +84,12 @@ func (g *gateway) member(ctx context.Context) error {
 	})
 }
 
-// replicated waits until all nodes have everything that was written to a volume.
-func (g *gateway) replicated(ctx context.Context, volume string, nodes int) error {
+// replicated waits until every volume has so many copies in sync.
+func (g *gateway) replicated(ctx context.Context, copies int) error {
 	return poll(ctx, waitPatience, func() (bool, error) {
-		v, err := g.client.Volume(ctx, volume)
-		if err != nil {
-			return false, err
-		}
-		synced := 0
-		for _, r := range v.Replicas {
-			if r.InSync {
-				synced++
-			}
-		}
-		return synced == nodes, nil
+		time.Sleep(100 * time.Millisecond) // a listing costs all nodes CPU
+		all, err := g.client.Volumes(ctx)
+		lacksCopy := func(v api.Volume) bool { return inSync(v) < copies }
+		return err == nil && !slices.ContainsFunc(all, lacksCopy), g.process.ended()
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -24,31 +23,39 @@ const (
 
 func (s *site) costs(ctx context.Context) (c costs, err error) {
 	for _, g := range s.nodes {
-		n, err := g.metric(ctx, `isergate_object_bytes_total{op="get`)
+		metrics, err := g.metrics(ctx)
 		if err != nil {
 			return c, err
 		}
-		c[downloaded] += n
+		c[downloaded] += metrics.sum("isergate_object_bytes_total", `op="get`)
+	}
+	used, err := s.cpu()
+	if err != nil {
+		return c, err
+	}
+	c[cpuMicros] = micros(used)
+	for _, p := range s.processes {
+		c[diskRead] += p.io("read_bytes")
 	}
 	var other, sectors uint64
-	for _, p := range s.processes {
-		used, err := p.cpu()
-		if err != nil {
-			return c, err
-		}
-		var read uint64
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.cmd.Process.Pid))
-		_, rest, _ := strings.Cut(string(text), "read_bytes:")
-		_, _ = fmt.Sscan(rest, &read)
-		c[cpuMicros] += micros(used)
-		c[diskRead] += float64(read)
-	}
 	var dir unix.Stat_t
 	err = unix.Stat(s.dir, &dir)
 	device, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(uint64(dir.Dev)), unix.Minor(uint64(dir.Dev))))
 	_, _ = fmt.Sscan(string(device), &other, &other, &other, &other, &other, &other, &sectors)
 	c[diskWritten] = float64(sectors * 512)
 	return c, err
+}
+
+// cpu returns the CPU time of all servers.
+func (s *site) cpu() (sum time.Duration, _ error) {
+	for _, p := range s.processes {
+		used, err := p.cpu()
+		if err != nil {
+			return 0, err
+		}
+		sum += used
+	}
+	return sum, nil
 }
 
 // tally sums the passes of one sample.

@@ -1,10 +1,10 @@
-// Command isergate-bench measures isergate beside tgt and the last release. It is a developer's
-// program, and docs/reference/performance.md describes its method and use.
+// Command isergate-bench measures isergate beside Ceph, tgt and the last release. It is a
+// developer's program, and docs/reference/performance.md describes its method and use.
 //
 // # Parts
 //
-//   - steady: I/O on a node whose journal has wrapped. workloads.go lists the workloads, and site.go
-//     the targets.
+//   - steady: I/O and pauses on aged data. workloads.go lists the workloads, and targets.go the
+//     targets. ageing.go has the evidence that a node compacts.
 //   - aged: BenchmarkAgedVolume of package cache. It measures the source tree, not -isergate.
 //   - fleet: creation and failover of many volumes, once. Sessions retry unit attentions at once.
 //

@@ -41,8 +41,11 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 		}
 		o.Parts, o.Saved = p.parts, filepath.Join(dir, p.name+".json")
 		r, err := run(ctx, o)
+		if r != nil {
+			err = errors.Join(err, r.text(stdout))
+		}
 		if err == nil {
-			err = errors.Join(r.text(stdout), replaceInFile(performancePage, r.sections()...), replaceInFile(readmePage, p.summary(r)))
+			err = errors.Join(replaceInFile(performancePage, r.sections()...), replaceInFile(readmePage, p.summary(r)))
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("part %s is unfinished, repeat the command to continue: %w", p.name, err))
@@ -64,6 +67,9 @@ func (r *Report) resume() error {
 	}
 	if s := saved.Options; s.Journal != o.Journal || s.Size != o.Size || s.Time != o.Time || s.Volumes != o.Volumes || s.Lease != o.Lease {
 		return fmt.Errorf("%s was measured with other sizes or times: repeat its flags, or delete it", o.Saved)
+	}
+	if o.Parts.Steady && saved.Machine.Fio != r.Machine.Fio {
+		return fmt.Errorf("%s was measured with another client: repeat its -fio, or delete it", o.Saved)
 	}
 	*r = saved
 	if r.Options = o; o.Parts.Steady {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -12,52 +13,95 @@ import (
 	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
-// fioShare is how many times shorter fio runs than isergate's initiator. It only confirms ratios.
-const fioShare = 10
-
-func hasLibiscsi(fio string) bool {
+func hasEngine(fio, engine string) bool {
 	engines, _ := exec.Command(fio, "--enghelp").Output() // a missing program has none
-	return bytes.Contains(engines, []byte("libiscsi"))
+	return bytes.Contains(engines, []byte(engine))
 }
 
-// runFio runs the job with fio's libiscsi engine. The result has no latencies.
-func (j job) runFio(ctx context.Context, fio string) (*bench.Result, error) {
-	url := fmt.Sprintf("iscsi://%s/%s/%d", j.portal, targetName, j.lun)
-	args := []string{"--output-format=json", "--name=job", "--thread", "--ioengine=libiscsi", "--refill_buffers", "--rwmixread=70",
-		"--filename=" + strings.ReplaceAll(url, ":", `\:`), fmt.Sprint("--initiator=", initiatorName, j.lun),
+func (j job) fioArgs() []string {
+	args := []string{"--output-format=json+", "--thread", "--group_reporting", "--refill_buffers", "--rwmixread=70",
 		"--rw=" + string(j.pattern), fmt.Sprint("--bs=", j.block), fmt.Sprint("--iodepth=", j.depth), fmt.Sprint("--size=", j.size),
-		fmt.Sprint("--offset=", j.offset), fmt.Sprint("--randseed=", j.seed), fmt.Sprintf("--runtime=%dms", j.duration.Milliseconds()+1)}
-	if j.mode != firstRead {
-		args = append(args, "--time_based", "--norandommap")
+		fmt.Sprint("--offset=", j.offset), fmt.Sprint("--randseed=", j.seed)}
+	switch runtime := fmt.Sprintf("--runtime=%dms", j.duration.Milliseconds()+1); {
+	case j.duration == 0:
+		args = append(args, fmt.Sprint("--io_size=", cmp.Or(j.amount, j.size)), "--norandommap")
+	case j.mode == firstRead:
+		args = append(args, runtime)
+	default:
+		args = append(args, runtime, "--time_based", "--norandommap")
 	}
 	if j.commits() {
 		args = append(args, "--fsync=1")
 	} else if j.mode == skewed {
 		args = append(args, "--random_distribution=zoned:90/5:10/95")
 	}
-	out, err := exec.CommandContext(ctx, fio, args...).CombinedOutput()
-	if err != nil {
-		return nil, fmt.Errorf("fio: %w: %.500s", err, out)
+	for _, p := range j.paths {
+		if j.cephConf != "" {
+			args = append(args, "--name=job", "--ioengine=rbd", "--clientname=admin", "--pool=rbd", "--rbdname="+volumeName(p.lun))
+			continue
+		}
+		// fio warns that this engine is synchronous, but it does queue iodepth commands.
+		url := fmt.Sprintf("iscsi://%s/%s/%d", p.portal, targetName, p.lun)
+		args = append(args, "--name=job", "--ioengine=libiscsi", "--filename="+strings.ReplaceAll(url, ":", `\:`), fmt.Sprint("--initiator=", initiatorName, p.lun))
 	}
-	return parseFio(out)
+	return args
 }
 
-// parseFio reads the report of one job, which may follow warnings.
-func parseFio(out []byte) (*bench.Result, error) {
+// runFio runs the job with fio. The latency of a commit is that of its write, without the flush.
+func (j job) runFio(ctx context.Context) (*bench.Result, error) {
+	patience := stopPatience // both engines wait indefinitely for a server that has died
+	if j.duration == 0 {
+		patience = waitPatience
+	}
+	ctx, cancel := context.WithTimeout(ctx, j.duration+patience)
+	defer cancel()
+	var warnings bytes.Buffer
+	cmd := exec.CommandContext(ctx, j.fio, j.fioArgs()...)
+	cmd.Env, cmd.Stderr = cephEnv(j.cephConf), &warnings
+	out, err := cmd.Output()
+	if err != nil {
+		return nil, fmt.Errorf("fio: %w: %.500s%.500s", cmp.Or(ctx.Err(), err), &warnings, out)
+	}
+	r, latencies, err := parseFio(out)
+	if err != nil {
+		return nil, err
+	}
+	r.CPU, r.Histogram = cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), new(bench.Histogram)
+	for latency, count := range latencies {
+		for range count {
+			r.Histogram.Record(latency)
+		}
+	}
+	return r, nil
+}
+
+// fioDirection is fio's report of either reads or writes.
+type fioDirection struct {
+	Operations   uint64                                  `json:"total_ios"`
+	Milliseconds uint32                                  `json:"runtime"`
+	Latency      struct{ Bins map[time.Duration]uint64 } `json:"clat_ns"`
+}
+
+// parseFio reads the report of one group of jobs, which may follow warnings. It also returns the
+// number of operations with each latency.
+func parseFio(out []byte) (*bench.Result, map[time.Duration]uint64, error) {
 	var report struct {
 		Jobs []struct {
 			Error       int
-			Read, Write struct {
-				Operations   uint64 `json:"total_ios"`
-				Milliseconds uint32 `json:"runtime"`
-			}
+			Read, Write fioDirection
 		}
 	}
 	err := json.NewDecoder(bytes.NewReader(out[max(0, bytes.IndexByte(out, '{')):])).Decode(&report)
 	if err != nil || len(report.Jobs) != 1 || report.Jobs[0].Error != 0 {
-		return nil, fmt.Errorf("fio reported no successful job: %.500s", out)
+		return nil, nil, fmt.Errorf("fio reported no successful job: %.500s", out)
 	}
-	r, w := report.Jobs[0].Read, report.Jobs[0].Write
-	elapsed := time.Duration(max(r.Milliseconds, w.Milliseconds, 1)) * time.Millisecond
-	return &bench.Result{Operations: r.Operations + w.Operations, Elapsed: elapsed, Histogram: new(bench.Histogram)}, nil
+	r, latencies := &bench.Result{Elapsed: time.Millisecond}, map[time.Duration]uint64{}
+	for _, d := range []fioDirection{report.Jobs[0].Read, report.Jobs[0].Write} {
+		r.Operations += d.Operations
+		r.Elapsed = max(r.Elapsed, time.Duration(d.Milliseconds)*time.Millisecond)
+		for latency, count := range d.Latency.Bins {
+			latencies[latency] += count
+		}
+	}
+	return r, latencies, nil
 }

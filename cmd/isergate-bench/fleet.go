@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,15 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
 const (
-	lunsPerTarget  = 250
-	fleetWriters   = 4
-	singleFailover = "Failover of one volume after kill -9, with a lease of "
-	fleetFailover  = "One write to each volume, counted from kill -9 of their owner"
+	lunsPerTarget = 250
+	fleetWriters  = 4
+	fleetFailover = "One write to each volume, counted from kill -9 of their owner, with a lease of "
 )
 
 // Timing is how long one task of the fleet part took.
@@ -90,9 +87,6 @@ func (g *gateway) createInFleet(ctx context.Context, n int) error {
 	return g.cli(ctx, "volume", "create", name, "--size", "16MiB", "--target", target, "--lun", fmt.Sprint(lun))
 }
 
-// writeOnce logs in at this gateway, and writes 4 KiB to the n-th volume.
-func (g *gateway) writeOnce(ctx context.Context, n int) error { return g.writeEach(ctx, n, n+1) }
-
 // writeEach writes 4 KiB to consecutive volumes of one target, in one session. It retries like a host.
 func (g *gateway) writeEach(ctx context.Context, from, to int) error {
 	_, target, _ := fleetLUN(from)
@@ -146,8 +140,7 @@ func (h *harness) fleet(ctx context.Context) (err error) {
 		return err
 	}
 	victim, survivor := nodes[0], nodes[1]
-	moved, err := victim.awaitFleet(ctx, len(nodes))
-	if err != nil {
+	if err := victim.replicated(ctx, len(nodes)); err != nil {
 		return err
 	}
 	targets := (count + lunsPerTarget - 1) / lunsPerTarget
@@ -162,12 +155,9 @@ func (h *harness) fleet(ctx context.Context) (err error) {
 	if err := survivor.noteTakeovers(ctx); err != nil {
 		return err
 	}
-	return h.timed(ctx, fleetFailover, nodes[1:], func() error {
+	return h.timed(ctx, fmt.Sprint(fleetFailover, victim.lease), nodes[1:], func() error {
 		victim.process.kill()
-		var group errgroup.Group
-		group.Go(writeAll)
-		failover := h.timed(ctx, fmt.Sprint(singleFailover, cmp.Or(h.o.Lease, config.DefaultLease)), nil, func() error { return survivor.writeOnce(ctx, moved) })
-		return errors.Join(failover, group.Wait())
+		return writeAll()
 	})
 }
 
@@ -178,26 +168,4 @@ func (g *gateway) noteTakeovers(ctx context.Context) error {
 		g.h.report.Notes = append(g.h.report.Notes, fmt.Sprintf("%d volumes of the fleet changed owners before a node was killed.", len(moved)))
 	}
 	return err
-}
-
-// awaitFleet waits until all replicas are in sync, and returns the number of a volume that g owns.
-func (g *gateway) awaitFleet(ctx context.Context, replicas int) (owned int, err error) {
-	err = poll(ctx, waitPatience, func() (bool, error) {
-		status, err := g.client.Status(ctx)
-		if err != nil {
-			return false, err
-		}
-		all, err := g.client.Volumes(ctx)
-		owned = -1
-		for _, v := range all {
-			if len(v.Replicas) < replicas || slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return !r.InSync }) {
-				return false, nil
-			}
-			if v.Owner == status.Node {
-				_, err = fmt.Sscanf(v.Name, "v%d", &owned)
-			}
-		}
-		return owned >= 0, err
-	})
-	return owned, err
 }

@@ -18,7 +18,7 @@ func TestRunFleet(t *testing.T) {
 		t.Fatal(err)
 	}
 	noneLeft(t, o.Dir)
-	if len(r.Fleet) != 7 { // four of creation, three of writes
+	if len(r.Fleet) != 6 { // four of creation, two of writes
 		t.Errorf("%d timings:\n%s", len(r.Fleet), r.markdown())
 	}
 	page, err := os.ReadFile("../../docs/reference/performance.md")

@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -35,12 +36,15 @@ type gateway struct {
 	dir     string
 	bucket  string
 	env     []string
-	journal int64  // bytes
-	pprof   string // address
+	journal int64         // bytes
+	pprof   string        // address
+	lease   time.Duration // in a cluster
 
 	process *process
 	client  *api.Client
 	portal  string
+
+	compactedEarly float64 // bytes that compaction uploaded before ageing
 }
 
 // newGateway makes a configuration and starts isergate with it. What is not in the configuration has the default; more is YAML that continues its cache section.
@@ -87,6 +91,12 @@ func (g *gateway) start(ctx context.Context) error {
 	})
 }
 
+// restart kills the process, and starts it again.
+func (g *gateway) restart(ctx context.Context) error {
+	g.process.kill()
+	return g.start(ctx)
+}
+
 // prepared waits until the journal has its size, which it gets in the background.
 func (g *gateway) prepared(ctx context.Context) error {
 	return poll(ctx, waitPatience, func() (bool, error) {
@@ -126,24 +136,29 @@ func (g *gateway) drained(ctx context.Context, volume string) error {
 	return err
 }
 
-// metric sums the series that start with prefix.
-func (g *gateway) metric(ctx context.Context, prefix string) (sum float64, err error) {
+// metrics is a node's answer to a scrape.
+type metrics string
+
+func (g *gateway) metrics(ctx context.Context) (metrics, error) {
 	socket := filepath.Join(g.dir, "data", "api.sock")
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}}
 	text, err := get(ctx, client, "http://node/metrics")
-	if err != nil {
-		return 0, err
-	}
-	for line := range strings.Lines(string(text)) {
-		if strings.HasPrefix(line, prefix) {
+	return metrics(text), err
+}
+
+// sum adds the series of a metric that contain all of labels.
+func (m metrics) sum(name string, labels ...string) (sum float64) {
+	for line := range strings.Lines(string(m)) {
+		lacks := func(label string) bool { return !strings.Contains(line, label) }
+		if strings.HasPrefix(line, name+"{") && !slices.ContainsFunc(labels, lacks) {
 			fields := strings.Fields(line)
-			n, failed := strconv.ParseFloat(fields[len(fields)-1], 64)
-			sum, err = sum+n, errors.Join(err, failed)
+			n, _ := strconv.ParseFloat(fields[len(fields)-1], 64)
+			sum += n
 		}
 	}
-	return sum, err
+	return sum
 }
 
 // fetch gets a URL into a file.

@@ -25,7 +25,7 @@ type Options struct {
 	Size     int64         `json:"size_bytes"`         // of the data volume
 	Journal  int64         `json:"journal_bytes"`      // of a gateway
 	Volumes  int           `json:"volumes"`            // of the fleet part
-	Lease    time.Duration `json:"lease_ns,omitempty"` // of clusters; 0: the default
+	Lease    time.Duration `json:"lease_ns,omitempty"` // of clusters; 0: what init writes
 	NoTgt    bool          `json:"-"`                  // leave the peer out
 	Parts    Parts         `json:"parts"`
 	Profile  string        `json:"profile,omitempty"`
@@ -35,6 +35,8 @@ type Options struct {
 	Again    bool          `json:"-"`                 // discard the saved results of what is selected
 	Progress io.Writer     `json:"-"`
 
+	smallVolumes int // tests use fewer; 0: the usual number
+
 	// Unused, but part of the released API.
 	Destage, TierSize, Dirty int64         `json:"-"`
 	TierTime                 time.Duration `json:"-"`
@@ -42,7 +44,7 @@ type Options struct {
 
 // Parts are what a run consists of.
 type Parts struct {
-	Steady bool `json:"steady"` // I/O on a node whose journal has wrapped
+	Steady bool `json:"steady"` // I/O and pauses on aged data
 	Fleet  bool `json:"fleet"`  // creation and failover of many volumes
 	Aged   bool `json:"aged"`   // fragmented volumes, in the engine alone
 
@@ -52,18 +54,19 @@ type Parts struct {
 
 // harness is a run, or a stage of it with its own directory and processes.
 type harness struct {
-	o      Options
-	began  time.Time
-	cases  *regexp.Regexp
-	hasFio func() bool
-	report *Report
+	o       Options
+	began   time.Time
+	cases   *regexp.Regexp
+	hasCeph func() bool
+	report  *Report
 
 	dir      string
 	launcher *launcher
 	cleanup  []func()
 }
 
-// run measures the selected parts, and leaves no process or data behind.
+// run measures the selected parts, and leaves no process or data behind. If a part fails,
+// it returns the results so far with the error.
 func run(ctx context.Context, o Options) (*Report, error) {
 	cases, err := regexp.Compile(o.Cases)
 	if err != nil {
@@ -86,10 +89,15 @@ func run(ctx context.Context, o Options) (*Report, error) {
 	}
 	r := &Report{Machine: machine(dir), Options: o}
 	r.Machine.Isergate = output(o.Isergate, "version")
+	if hasEngine(o.Fio, "libiscsi") {
+		r.Machine.Fio = output(o.Fio, "--version")
+	} else {
+		o.Fio = ""
+	}
 	if err := r.resume(); err != nil {
 		return nil, err
 	}
-	h := &harness{o: o, began: time.Now(), cases: cases, report: r, dir: dir, hasFio: sync.OnceValue(func() bool { return hasLibiscsi(o.Fio) })}
+	h := &harness{o: o, began: time.Now(), cases: cases, report: r, dir: dir, hasCeph: sync.OnceValue(func() bool { return hasEngine(o.Fio, "rbd") && canRunCeph() })}
 	for _, part := range []struct {
 		due bool
 		run func(*harness, context.Context) error
@@ -98,7 +106,7 @@ func run(ctx context.Context, o Options) (*Report, error) {
 			continue
 		}
 		if err := h.within("isb-", func(own *harness) error { return part.run(own, ctx) }); err != nil {
-			return nil, err
+			return r, err
 		}
 		if err := h.save(); err != nil {
 			return nil, err

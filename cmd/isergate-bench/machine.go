@@ -24,6 +24,9 @@ type Machine struct {
 	Go         string    `json:"go"`
 	Isergate   string    `json:"isergate"`
 	Tgt        string    `json:"tgt,omitempty"`
+	Ceph       string    `json:"ceph,omitempty"`
+	Fio        string    `json:"fio,omitempty"`
+	Release    string    `json:"release,omitempty"`
 	Store      string    `json:"store,omitempty"`
 	Nice       int       `json:"nice"`        // of everything that is measured; below 0 it goes before what else runs
 	LoadBefore string    `json:"load_before"` // load averages of 1, 5 and 15 minutes

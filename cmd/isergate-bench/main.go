@@ -53,7 +53,7 @@ var errUsage = errors.New("wrong command line")
 // command is the program behind its flags.
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := Options{Progress: stderr}
-	size, journal := units.Size(0), units.GiB
+	size, journal := units.Size(0), 384*units.MiB
 	var quick bool
 	var parts string
 	var jsonFile, markdownFile, figuresDir string
@@ -61,18 +61,18 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.SetOutput(stderr)
 	flags.StringVar(&o.Isergate, "isergate", "bin/isergate", "the `binary` to measure")
 	flags.StringVar(&o.Against, "against", "", "the `binary` of the last release")
-	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi engine")
-	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about eight times the journal (default $TMPDIR)")
-	flags.IntVar(&o.Rounds, "rounds", 2, "rounds; figures are medians of them")
-	flags.DurationVar(&o.Time, "time", 10*time.Second, "length of one workload on one target in one round")
-	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal")
-	flags.TextVar(&size, "size", size, "`bytes` of data; 0 means three times the journal")
+	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi and rbd engines")
+	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about 24 times the journal (default $TMPDIR)")
+	flags.IntVar(&o.Rounds, "rounds", 1, "rounds; figures are medians of them")
+	flags.DurationVar(&o.Time, "time", 5*time.Second, "length of one workload on one target in one round")
+	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal; all other sizes scale with it")
+	flags.TextVar(&size, "size", size, "`bytes` of the data volume; 0 means three times the journal")
 	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part")
-	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: isergate's)")
+	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: what isergate init writes)")
 	flags.BoolVar(&quick, "quick", false, "change the defaults to -rounds 1 -time 2s -journal 256MiB -volumes 20")
 	flags.StringVar(&o.Cases, "cases", "", "a regular `expression` that selects among the workloads "+strings.Join(workloadKeys(), ", "))
-	flags.StringVar(&o.Targets, "targets", "", "run each selected workload on this `list` of "+strings.Join(targetNames(), ", "))
-	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O on a working node), aged (fragmented volumes) and fleet (failover of many volumes)")
+	flags.StringVar(&o.Targets, "targets", "", "run -cases, or else their usual workloads, on this `list` of "+strings.Join(targetNames(), ", "))
+	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O and pauses on aged data), aged (fragmented volumes) and fleet (failover of many volumes)")
 	flags.StringVar(&o.Profile, "profile", "", "write CPU profiles of the gateways to this `directory`, as WORKLOAD.TARGET.NODE.cpu")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the tables to this `file`, - for standard output; in an existing file, replace the text between their marks")
@@ -102,12 +102,23 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 			fmt.Fprintln(stderr, "-figures publishes full runs in its own files: leave out -quick, -json and -markdown")
 			return errUsage
 		}
+		if !o.canAge() {
+			fmt.Fprintln(stderr, "-figures publishes only aged data: -size must be at least twice -journal")
+			return errUsage
+		}
 		return figures(ctx, figuresDir, o, stdout)
 	}
 	report, err := run(ctx, o)
-	if err != nil {
+	if report == nil {
 		return err
 	}
+	if err != nil && markdownFile != "-" {
+		markdownFile = "" // a page keeps its complete tables
+	}
+	return errors.Join(err, writeReport(report, jsonFile, markdownFile, stdout))
+}
+
+func writeReport(report *Report, jsonFile, markdownFile string, stdout io.Writer) error {
 	if jsonFile != "-" && markdownFile != "-" {
 		if err := report.text(stdout); err != nil {
 			return err
@@ -185,7 +196,7 @@ func (o *Options) validate() error {
 	if cases, err := regexp.Compile(o.Cases); err != nil || !slices.ContainsFunc(workloadKeys(), cases.MatchString) {
 		errs = append(errs, fmt.Errorf("-cases %q matches none of %s", o.Cases, strings.Join(workloadKeys(), ", ")))
 	}
-	for name := range strings.SplitSeq(cmp.Or(o.Targets, ours), ",") {
+	for _, name := range o.selectedTargets(nil) {
 		if !slices.Contains(targetNames(), name) {
 			errs = append(errs, fmt.Errorf("-targets: %q is none of %s", name, strings.Join(targetNames(), ", ")))
 		}

@@ -121,6 +121,14 @@ func (p *process) tail() string {
 	return strings.Join(strings.Fields(string(text[max(0, len(text)-1000):])), " ")
 }
 
+// io returns a counter of /proc/PID/io, or 0 if the kernel does not keep it.
+func (p *process) io(counter string) (n float64) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/io", p.cmd.Process.Pid))
+	_, rest, _ := strings.Cut(string(text), "\n"+counter+":")
+	_, _ = fmt.Sscan(rest, &n)
+	return n
+}
+
 // cpu returns the CPU time of all threads of the process, from its clock (clock_getcpuclockid(3)).
 func (p *process) cpu() (time.Duration, error) {
 	const sched = 2

@@ -37,6 +37,11 @@ type Sample struct {
 	DiskWritten float64 `json:"disk_written_per_byte"`
 	DiskRead    float64 `json:"disk_read_per_byte"`
 	Downloaded  float64 `json:"downloaded_per_byte"`
+	// CacheFill is the share of the read cache that held data before the workload, on the emptiest node.
+	CacheFill float64 `json:"cache_fill,omitempty"`
+	// After a fault, Max is the pause of the failed node's volume, and OthersMax that of the others.
+	OthersMax    float64 `json:"others_max_us,omitempty"`
+	LeaseSeconds float64 `json:"lease_seconds,omitempty"`
 
 	// Unused, but part of the released API.
 	HitRatio, CPUPerGB, CPUPerOpSettled, CallsPerOp, SwitchesPerOp, DiskBytesPerOp, AllocsPerOp, ClientAllocsPerOp float64       `json:"-"`
@@ -138,6 +143,9 @@ func (s *Series) median() Sample {
 		DiskWritten:    of(func(s *Sample) float64 { return s.DiskWritten }),
 		DiskRead:       of(func(s *Sample) float64 { return s.DiskRead }),
 		Downloaded:     of(func(s *Sample) float64 { return s.Downloaded }),
+		CacheFill:      of(func(s *Sample) float64 { return s.CacheFill }),
+		OthersMax:      of(func(s *Sample) float64 { return s.OthersMax }),
+		LeaseSeconds:   of(func(s *Sample) float64 { return s.LeaseSeconds }),
 	}
 }
 

@@ -1,12 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,65 +16,11 @@ import (
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
-// Names of targets.
 const (
-	ours         = "isergate"
-	release      = "release"
-	peerTgt      = "tgt"
-	oursByFio    = "fio"
-	tgtByFio     = "tgt-fio"
-	overISER     = "iser"
-	compressible = "compressible"
-	fullCache    = "full-cache"
-	owner        = "owner"
-	forwarded    = "forwarded"
-)
+	dataLUN, commitLUN, firstSmallLUN = 1, 2, 3
 
-// target is a way to use a site.
-type target struct {
-	name, label string
-	baseline    string // the target that its rate is divided by
-	node        int
-	iser, fio   bool
-}
-
-// setup describes the servers of a site.
-type setup struct {
-	nodes      int // 0: tgt
-	released   bool
-	smallCache bool
-	targets    []target
-}
-
-// mainSetups start anew for each round, so that they take turns.
-var mainSetups = []setup{
-	{nodes: 1, targets: []target{{name: ours}, {name: oursByFio, fio: true},
-		{name: overISER, label: "Software iSER, against TCP", baseline: ours, iser: true},
-		{name: compressible, label: "Compressible data, against random", baseline: ours}}},
-	{targets: []target{{name: peerTgt}, {name: tgtByFio, fio: true}}},
-	{nodes: 1, released: true, targets: []target{{name: release},
-		{name: "release-iser", label: "Last release: software iSER, against TCP", baseline: release, iser: true}}},
-}
-
-// sideSetups start once, with half of the journal and data.
-var sideSetups = []setup{
-	{nodes: 3, targets: []target{{name: owner, label: "Three nodes, against one", baseline: ours},
-		{name: forwarded, label: "Forwarded, against the owner", baseline: owner, node: 1}}},
-	{nodes: 1, smallCache: true, targets: []target{{name: fullCache, label: "Full cache", baseline: ours}}},
-	{nodes: 3, released: true, targets: []target{{name: "release-owner", label: "Last release: three nodes, against one", baseline: release},
-		{name: "release-forwarded", label: "Last release: forwarded, against the owner", baseline: "release-owner", node: 1}}},
-}
-
-func allTargets() (all []target) {
-	for _, s := range slices.Concat(mainSetups, sideSetups) {
-		all = append(all, s.targets...)
-	}
-	return all
-}
-
-const (
-	dataLUN, commitLUN = 1, 2
-	minJournal         = 128 << 20
+	smallVolumes = 32 // of a site with three copies; together they are half as large as the data volume
+	minJournal   = 128 << 20
 
 	// grace is short, so that the bucket fits in memory. At 10 s or less, dead objects would
 	// throttle writers, which they do not by default.
@@ -84,51 +30,124 @@ const (
 // site is a running setup. Only one exists at a time, so none pays for another's background work.
 type site struct {
 	*harness
+	setup
+	cephConf  string // the file, if the site is Ceph
 	nodes     []*gateway
 	processes []*process
 	portals   []string
 	seed      uint64
-	unread    bool // nothing has happened since the fill
+	aged      bool // the data volume has had no sequential writes since its ageing
 }
 
-// start starts the servers and fills their volumes, which wraps the journal.
-func (s *site) start(ctx context.Context, c setup, store *s3test.Server) error {
-	if c.nodes == 0 {
+// volume is one of a site's volumes.
+type volume struct {
+	lun, node  int
+	size, data int64
+}
+
+// volumes returns the volumes in the order of their LUNs.
+func (s *site) volumes() []volume {
+	all := []volume{{dataLUN, 0, s.o.Size, s.o.Size}, {commitLUN, 0, commitVolumeBytes, min(commitBytes, s.o.Size/8)}}
+	for i := 0; i < cmp.Or(s.o.smallVolumes, smallVolumes) && s.copies > 1; i++ {
+		data := s.o.Size / 2 / smallVolumes
+		all = append(all, volume{firstSmallLUN + i, i % s.copies, s.o.Size, data})
+	}
+	return all
+}
+
+func (s *site) dataBytes() (sum int64) {
+	for _, v := range s.volumes() {
+		sum += v.data
+	}
+	return sum
+}
+
+// cacheBytes returns the size of each node's read cache.
+func (s *site) cacheBytes() int64 {
+	size := int64(float64(s.dataBytes()) / cacheFill)
+	if s.smallCache {
+		size = s.dataBytes() / 10
+	}
+	return max(64, size>>20) << 20
+}
+
+// job returns a job without a workload, on the volumes that a mode uses. Its hosts log in hop nodes
+// after each volume's owner.
+func (s *site) job(m mode, hop int) job {
+	volumes := s.volumes()
+	switch m {
+	case many:
+		volumes = volumes[2:]
+	case commit, besideBulk:
+		volumes = volumes[1:2]
+	default:
+		volumes = volumes[:1]
+	}
+	s.seed++
+	j := job{size: volumes[0].data, seed: s.seed, cephConf: s.cephConf}
+	for _, v := range volumes {
+		p := path{lun: v.lun}
+		if s.peer == peerCeph {
+			j.fio = s.o.Fio
+		} else {
+			p.portal = s.portals[(v.node+hop)%s.copies]
+		}
+		j.paths = append(j.paths, p)
+	}
+	return j
+}
+
+// start starts the servers, and creates the volumes.
+func (s *site) start(ctx context.Context, store *s3test.Server) error {
+	switch s.peer {
+	case peerCeph:
+		return s.startCeph(ctx)
+	case peerTgt:
 		t, err := s.newTgt(ctx, s.o.Size)
-		if err != nil {
+		if err == nil {
+			s.processes, s.portals = []*process{t.process}, []string{t.portal}
+		}
+		return err
+	}
+	return s.startNodes(ctx, store)
+}
+
+// fill writes all data once, which wraps the journal, and half of the small volumes' data again.
+func (s *site) fill(ctx context.Context) error {
+	// Large writes would give tgt's file large pages, which slow its commits.
+	j := s.job(commit, 0)
+	j.workload = workload{pattern: bench.Write, block: 16 << 10, depth: 16}
+	if _, err := j.run(ctx); err != nil {
+		return err
+	}
+	if s.copies > 1 {
+		j = s.job(many, 0)
+		j.workload = workload{pattern: bench.Write, block: int(min(1<<20, j.size&-j.size)), depth: 4} // the block divides the size
+		if _, err := j.run(ctx); err != nil {
 			return err
 		}
-		s.processes, s.portals = []*process{t.process}, []string{t.portal}
-	} else if err := s.startNodes(ctx, c, store); err != nil {
-		return err
+		if err := s.scatter(ctx, j, 64<<10, j.size/2); err != nil {
+			return err
+		}
 	}
-	// Large writes would give tgt's file large pages, which slow its commits.
-	small := job{workload: workload{pattern: bench.Write, block: 16 << 10, depth: 16}, portal: s.portals[0], lun: commitLUN, size: commitBytes}
-	if _, err := small.run(ctx); err != nil {
-		return err
-	}
-	s.unread = true
-	return s.pass(ctx, bench.Write, 0, s.o.Size)
+	return errors.Join(s.pass(ctx, bench.Write, 0, s.o.Size), s.ignoreEarlyCompaction(ctx))
 }
 
-func (s *site) startNodes(ctx context.Context, c setup, store *s3test.Server) (err error) {
-	cache := s.o.Size + s.o.Journal
-	if c.smallCache {
-		cache = max(64, s.o.Size/10>>20) << 20
-	}
-	settings := fmt.Sprintf("  read_cache: %d\n", cache)
+func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error) {
+	settings := fmt.Sprintf("  read_cache: %d\n", s.cacheBytes())
 	if s.o.Journal < 1<<30 {
 		settings += "  segment: 32MiB\n"
 	}
-	if c.smallCache {
+	if s.smallCache {
 		settings += "  read_cache_memory: 16MiB\n"
 	}
 	settings += fmt.Sprintf("gc:\n  grace: %v\n", grace)
-	if c.released {
+	if s.released {
 		s.o.Isergate = s.o.Against
+		s.report.Machine.Release = output(s.o.Against, "version")
 	}
 	bucket, ack := store.URL("bench", "site"), "local"
-	if c.nodes > 1 {
+	if s.copies > 1 {
 		ack = "quorum"
 		s.nodes, err = s.newCluster(ctx, bucket, s.o.Journal, settings, store.Env())
 	} else {
@@ -144,34 +163,40 @@ func (s *site) startNodes(ctx context.Context, c setup, store *s3test.Server) (e
 			return err
 		}
 	}
-	for i, size := range []int64{s.o.Size, commitVolumeBytes} {
-		lun := dataLUN + i
-		v, err := s.nodes[0].client.CreateVolume(ctx, api.CreateVolume{Name: volumeName(lun), SizeBytes: size, Ack: ack, Flush: ack, Target: targetName, LUN: &lun})
-		if err == nil && c.nodes > 1 {
-			err = s.nodes[0].replicated(ctx, v.Name, c.nodes)
-		}
-		if err != nil {
-			return err
-		}
+	create := func(ctx context.Context, v volume) error {
+		_, err := s.nodes[v.node].client.CreateVolume(ctx, api.CreateVolume{Name: volumeName(v.lun), SizeBytes: v.size, Ack: ack, Flush: ack, Target: targetName, LUN: &v.lun})
+		return err
 	}
-	return nil
+	volumes := s.volumes()
+	if err := create(ctx, volumes[0]); err != nil { // this also creates the target
+		return err
+	}
+	err = forEach(ctx, len(volumes)-1, len(volumes), func(ctx context.Context, i int) error { return create(ctx, volumes[i+1]) })
+	if err != nil || s.copies == 1 {
+		return err
+	}
+	return s.place(ctx)
 }
 
 func volumeName(lun int) string { return fmt.Sprint("v", lun) }
 
 // pass reads or writes a range of the data volume once.
 func (s *site) pass(ctx context.Context, pattern bench.Pattern, offset, size int64) error {
-	j := job{workload: workload{pattern: pattern, block: 1 << 20, depth: 16}, portal: s.portals[0], lun: dataLUN, offset: offset, size: size}
+	j := s.job(plain, 0)
+	j.workload, j.offset, j.size = workload{pattern: pattern, block: 1 << 20, depth: 16}, offset, size
 	if _, err := j.run(ctx); err != nil {
 		return err
 	}
-	return s.quiesce(ctx)
+	return s.quiesce(ctx, j)
 }
 
-// quiesce waits until all writes are in the bucket and on the disk. Collection may continue.
-func (s *site) quiesce(ctx context.Context) error {
-	for lun := dataLUN; lun <= commitLUN && s.nodes != nil; lun++ {
-		if err := s.nodes[0].drained(ctx, volumeName(lun)); err != nil {
+// quiesce waits until the writes to a job's volumes are in the bucket and on the disk. Collection may continue.
+func (s *site) quiesce(ctx context.Context, j job) error {
+	if volumes := s.volumes(); s.nodes != nil {
+		if err := forEach(ctx, len(j.paths), len(j.paths), func(ctx context.Context, i int) error {
+			v := volumes[j.paths[i].lun-dataLUN]
+			return s.nodes[v.node].drained(ctx, volumeName(v.lun))
+		}); err != nil {
 			return err
 		}
 	}
@@ -197,20 +222,4 @@ func (s *site) eachFile(do func(fd int) error) error {
 		}
 		return err
 	})
-}
-
-// checkOwner fails if the first node of a cluster has lost the data volume.
-func (s *site) checkOwner(ctx context.Context) error {
-	if len(s.nodes) < 2 {
-		return nil
-	}
-	status, err := s.nodes[0].client.Status(ctx)
-	if err != nil {
-		return err
-	}
-	v, err := s.nodes[0].client.Volume(ctx, volumeName(dataLUN))
-	if err == nil && v.Owner != status.Node {
-		err = errors.New("the volume changed owners: repeat the run on an idle machine")
-	}
-	return err
 }

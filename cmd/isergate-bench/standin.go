@@ -52,7 +52,7 @@ func (h *harness) startStandIn() (*s3test.Server, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(self, standInArg, fmt.Sprint(3*h.o.Size))
+	cmd := exec.Command(self, standInArg, fmt.Sprint(4*h.o.Size))
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,12 +27,12 @@ type cell struct {
 // cells returns what the options select of a setup, in the order of measurement.
 func (h *harness) cells(c setup) (cells []cell) {
 	for _, w := range workloads {
-		names := w.targets
-		if h.o.Targets != "" {
-			names = strings.Split(h.o.Targets, ",")
-		}
+		names := h.o.selectedTargets(w.targets)
 		for _, t := range c.targets {
-			if w.key != "" && h.cases.MatchString(w.key) && slices.Contains(names, t.name) {
+			if h.o.Cases == "" && t.inTables() && !slices.Contains(w.targets, t.name) {
+				continue
+			}
+			if w.fits(c, t) && h.cases.MatchString(w.key) && slices.Contains(names, t.name) {
 				cells = append(cells, cell{w, t})
 			}
 		}
@@ -48,10 +47,10 @@ func (h *harness) due(c setup, rounds int) []cell {
 		case len(h.report.series(x.workload, x.target.name).Samples) >= rounds:
 		case c.released && h.o.Against == "":
 			h.note("The last release was not measured: name its binary with -against.")
-		case c.nodes == 0 && (h.o.NoTgt || !canRunTgt()):
+		case c.peer == peerTgt && (h.o.NoTgt || !canRunTgt()):
 			h.note("tgt was not measured: it needs root and the Debian package tgt.")
-		case x.target.fio && !h.hasFio():
-			h.note("fio was not run: name a build with libiscsi with -fio.")
+		case c.peer == peerCeph && !h.hasCeph():
+			h.note("Ceph was not measured: it needs ceph-mon, ceph-osd, ceph-common, and a fio with the rbd and libiscsi engines.")
 		default:
 			return false
 		}
@@ -61,23 +60,25 @@ func (h *harness) due(c setup, rounds int) []cell {
 
 // steady measures the samples that the report lacks. It continues after a site that fails.
 func (h *harness) steady(ctx context.Context) (err error) {
+	if h.o.Fio == "" {
+		h.note("isergate's own initiator ran all workloads: name a fio with the libiscsi engine with -fio.")
+	}
 	if h.o.Again {
-		for _, c := range slices.Concat(mainSetups, sideSetups) {
+		for _, c := range setups {
 			for _, x := range h.cells(c) {
 				h.report.forget(x.workload, x.target.name)
 			}
 		}
 	}
 	store := sync.OnceValues(h.startStandIn)
-	visit := func(c setup, rounds int, shrink int64) {
+	visit := func(c setup, rounds int) {
 		if ctx.Err() != nil || len(h.due(c, rounds)) == 0 {
 			return
 		}
 		server, failed := store()
 		if failed == nil {
 			failed = h.within("s", func(own *harness) error {
-				own.o.Journal, own.o.Size = h.o.Journal/shrink, h.o.Size/shrink
-				return (&site{harness: own}).visit(ctx, c, rounds, server)
+				return (&site{harness: own, setup: c}).visit(ctx, rounds, server)
 			})
 		}
 		if failed != nil {
@@ -85,37 +86,36 @@ func (h *harness) steady(ctx context.Context) (err error) {
 			err = errors.Join(err, failed)
 		}
 	}
-	order := slices.Clone(mainSetups)
+	order := slices.Clone(setups)
 	for round := range h.o.Rounds {
 		for _, c := range order {
-			visit(c, round+1, 1)
+			visit(c, round+1)
 		}
 		slices.Reverse(order)
-	}
-	for _, c := range sideSetups {
-		visit(c, h.o.Rounds, min(2, h.o.Journal/minJournal))
 	}
 	return cmp.Or(ctx.Err(), err)
 }
 
-// visit starts the site, and measures until its cells have rounds samples each. The targets of a
-// workload take turns.
-func (s *site) visit(ctx context.Context, c setup, rounds int, store *s3test.Server) error {
-	s.say("%s: writing %d MiB; load average %s", c.targets[0].name, s.o.Size>>20, loadAverage())
+// visit starts the site, and adds a sample to each cell that has fewer than rounds.
+func (s *site) visit(ctx context.Context, rounds int, store *s3test.Server) error {
+	s.say("%s: starting; load average %s", s.targets[0].name, loadAverage())
 	if _, err := get(ctx, http.DefaultClient, store.Endpoint+emptyPath); err != nil {
 		return err
 	}
-	if err := s.start(ctx, c, store); err != nil {
+	if err := s.start(ctx, store); err != nil {
 		return err
 	}
-	for due := s.due(c, rounds); len(due) > 0; due = s.due(c, rounds) {
-		for _, x := range due {
-			if x.workload.key != due[0].workload.key {
-				break
-			}
-			if err := s.measure(ctx, x); err != nil {
-				return fmt.Errorf("%s on %s: %w", x.workload.key, x.target.name, err)
-			}
+	s.say("writing %d MiB", s.dataBytes()>>20)
+	if err := s.fill(ctx); err != nil {
+		return err
+	}
+	for _, x := range s.due(s.setup, rounds) {
+		measure := s.measure
+		if x.workload.mode == pause {
+			measure = s.measurePause
+		}
+		if err := measure(ctx, x); err != nil {
+			return fmt.Errorf("%s on %s: %w", x.workload.key, x.target.name, err)
 		}
 	}
 	return nil
@@ -123,7 +123,11 @@ func (s *site) visit(ctx context.Context, c setup, rounds int, store *s3test.Ser
 
 // jobs returns the jobs of a cell. The costs are attributed to the last.
 func (s *site) jobs(x cell) ([]job, error) {
-	j := job{workload: x.workload, portal: s.portals[x.target.node], lun: dataLUN, size: s.o.Size, iser: x.target.iser}
+	j := s.job(x.workload.mode, x.target.hop)
+	j.workload, j.iser = x.workload, x.target.iser
+	if !x.target.ownClient {
+		j.fio = s.o.Fio
+	}
 	if x.target.name == compressible {
 		program, err := os.ReadFile(s.o.Isergate)
 		if err != nil {
@@ -134,36 +138,37 @@ func (s *site) jobs(x cell) ([]job, error) {
 			return nil, fmt.Errorf("%s is too small to serve as compressible data: give -isergate the binary itself", s.o.Isergate)
 		}
 	}
-	bulk := j
-	bulk.workload = bulkNeighbour
 	switch quarter := s.o.Size / 4; j.mode {
-	case commit, besideBulk:
-		j.lun, j.size = commitLUN, commitBytes
+	case besideBulk:
+		bulk, err := s.jobs(cell{bulkNeighbour, x.target})
+		return append([]job{j}, bulk...), err
 	case firstRead:
 		j.offset, j.size = 3*quarter, quarter
 	case fromMemory:
 		j.size = quarter
 	}
-	if j.mode == besideBulk {
-		return []job{j, bulk}, nil
-	}
 	return []job{j}, nil
 }
 
-// prepare puts the data where the job expects it.
+// prepare ages the data if necessary, and puts it where the job expects it.
 func (s *site) prepare(ctx context.Context, j job) (err error) {
-	switch {
-	case j.mode == firstRead && !s.unread:
+	if !s.aged {
+		if err := s.age(ctx); err != nil {
+			return err
+		}
+		s.aged = true
+	}
+	switch j.mode {
+	case firstRead:
 		err = s.pass(ctx, bench.Write, j.offset, j.size)
-	case j.mode == fromMemory:
+	case fromMemory:
 		err = s.pass(ctx, bench.Read, j.offset, j.size)
-	case j.mode == fromDisk:
-		err = errors.Join(s.quiesce(ctx), s.evict())
-	case j.mode == skewed: // the cache learns the hot set
+	case fromDisk:
+		err = errors.Join(s.quiesce(ctx, j), s.evict())
+	case skewed: // the cache learns the hot set
 		j.duration = s.o.Time / 4
 		_, err = j.run(ctx)
 	}
-	s.unread = false
 	return err
 }
 
@@ -174,26 +179,31 @@ func (s *site) measure(ctx context.Context, x cell) error {
 		return err
 	}
 	length := s.o.Time
-	if x.target.fio {
-		length /= fioShare
-	}
+	var fill float64
 	tallies := make([]tally, len(jobs))
-	for left := length; left > length/100; left = length - tallies[0].elapsed {
+	for left := length; left > length/10; left = length - tallies[0].elapsed {
 		if err := s.prepare(ctx, jobs[0]); err != nil {
+			return err
+		}
+		if fill, err = s.lowestFill(ctx); err != nil {
 			return err
 		}
 		if err := s.runJobs(ctx, x, jobs, left, tallies); err != nil {
 			return err
 		}
 	}
-	if err := s.checkOwner(ctx); err != nil {
+	if err := s.checkPlacement(ctx); err != nil {
 		return err
 	}
 	for i, j := range jobs {
 		m := tallies[i].sample(j.block)
+		m.CacheFill = fill
+		if j.pattern == bench.Write && !j.commits() {
+			s.aged = false
+		}
 		s.report.add(j.workload, x.target.name, m, tallies[i].serial)
-		s.say("%-34s %-12s %6.0f/s %5.0f MB/s  p99 %8s  CPU %.1f µs, client %.1f  per byte: written %.2f, read %.2f, downloaded %.2f",
-			j.name, x.target.name, m.PerSecond, m.MBPerSecond, micro(m.P99), m.CPUPerOp, m.ClientCPUPerOp, m.DiskWritten, m.DiskRead, m.Downloaded)
+		s.say("%-34s %-13s %6.0f/s %5.0f MB/s  p99 %8s  CPU %.1f µs, client %.1f  per byte: written %.2f, read %.2f, downloaded %.2f  cache %.0f%%",
+			j.name, x.target.name, m.PerSecond, m.MBPerSecond, micro(m.P99), m.CPUPerOp, m.ClientCPUPerOp, m.DiskWritten, m.DiskRead, m.Downloaded, 100*fill)
 	}
 	return s.save()
 }
@@ -220,36 +230,39 @@ func (s *site) runJobs(ctx context.Context, x cell, jobs []job, d time.Duration,
 		profiled = min(profiled, 2*time.Second)
 	}
 	var serial map[string]time.Duration
-	if profiled > 0 && last.operations == 0 && !x.target.fio {
+	wanted := s.o.Profile != "" || s.copies == 1 || x.target.name == forwarded // see serialTable
+	if wanted && profiled > 0 && last.operations == 0 {
 		background.Go(func() (err error) {
 			serial, err = s.profile(ctx, x.workload.key+"."+x.target.name, profiled)
 			return err
 		})
 	}
+	began := time.Now()
 	for i, j := range jobs {
 		s.seed++
 		j.duration, j.seed = d, s.seed
-		clients.Go(func() error {
-			if x.target.fio {
-				return tallies[i].add(j.runFio(ctx, s.o.Fio))
-			}
-			return tallies[i].add(j.run(ctx))
-		})
+		clients.Go(func() error { return tallies[i].add(j.run(ctx)) })
 	}
 	err = clients.Wait()
+	idle := time.Since(began) - last.elapsed // of a first pass, mostly while fio starts
 	done.Store(true)
 	if err := errors.Join(err, background.Wait()); err != nil {
 		return err
 	}
 	if serial != nil {
-		last.setSerial(serial, profiled)
+		last.setSerial(serial, max(profiled-idle, profiled/2))
 	}
 	if x.workload.pattern.Writes() {
-		if err := s.quiesce(ctx); err != nil {
+		if err := s.quiesce(ctx, jobs[len(jobs)-1]); err != nil {
 			return err
 		}
 	}
+	used, err := s.cpu() // without the scrape that follows
+	if err != nil {
+		return err
+	}
 	after, err := s.costs(ctx)
+	after[cpuMicros] = micros(used)
 	for i := range after {
 		last.costs[i] += after[i] - before[i]
 	}

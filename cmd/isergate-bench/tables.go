@@ -33,9 +33,11 @@ func (r *Report) sections() (out []section) {
 			out = append(out, marked("bench "+mark, []table{t}, about...))
 		}
 	}
-	o, measured := r.Options, "Measured "+r.Machine.provenance()+"."
-	add("steady", r.steadyTable(), measured,
-		fmt.Sprintf("Journal: %v. Data: %v. Each workload ran for %d × %v on each target.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time))
+	measured := "Measured " + r.Machine.provenance() + "."
+	add("cluster", r.clusterTable(), measured, r.conditions(owner, releaseOwner, "Ceph", r.Machine.Ceph))
+	add("cluster costs", r.clusterCostTable())
+	add("pauses", r.pauseTable())
+	add("steady", r.steadyTable(), measured, r.conditions(ours, release, "tgt", r.Machine.Tgt))
 	add("variants", r.variantTable())
 	add("costs", r.costTable())
 	add("serial", r.serialTable())
@@ -47,23 +49,81 @@ func (r *Report) sections() (out []section) {
 	return out
 }
 
-// measured yields the workloads for which a target has all rounds.
+// conditions states the sizes and programs behind a main table, and the fill that the nodes reported.
+func (r *Report) conditions(current, released, peer, peerVersion string) string {
+	o := r.Options
+	text := fmt.Sprintf("Journal: %v. Data volume: %v. Each workload ran for %d × %v on each target.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time)
+	for _, program := range [][2]string{{"Client", r.Machine.Fio}, {peer, peerVersion}} {
+		if program[1] != "" {
+			text += fmt.Sprintf(" %s: %s.", program[0], program[1])
+		}
+	}
+	for _, v := range [][2]string{{current, "The"}, {released, "The last release's"}} {
+		var fills []float64
+		for _, s := range r.measured(v[0]) {
+			fills = append(fills, 100*s.Median.CacheFill)
+		}
+		if fills != nil {
+			text += fmt.Sprintf("\n%s resident data was %.0f%% to %.0f%% of the cache before each row.", v[1], slices.Min(fills), slices.Max(fills))
+		}
+	}
+	return text
+}
+
+// measured yields the I/O workloads for which a target has all rounds.
 func (r *Report) measured(target string) iter.Seq2[workload, *Series] {
+	return r.complete(target, false)
+}
+
+// pauses yields the faults for which a target has all rounds.
+func (r *Report) pauses(target string) iter.Seq2[workload, *Series] { return r.complete(target, true) }
+
+func (r *Report) complete(target string, pauses bool) iter.Seq2[workload, *Series] {
 	return func(yield func(workload, *Series) bool) {
 		for _, w := range workloads {
-			if s := r.series(w, target); len(s.Samples) >= r.Options.Rounds && !yield(w, s) {
+			if s := r.series(w, target); (w.mode == pause) == pauses && len(s.Samples) >= max(1, r.Options.Rounds) && !yield(w, s) {
 				return
 			}
 		}
 	}
 }
 
+func (w workload) inClusterTable() bool { return slices.Contains(w.targets, peerCeph) }
+
+func (r *Report) clusterTable() table {
+	t := table{{"Workload", "Depth", "iSER", "TCP", "Ceph RBD", "TCP vs. Ceph", "TCP vs. last release"}}
+	for w, s := range r.measured(owner) {
+		if ceph := r.series(w, peerCeph); w.inClusterTable() {
+			t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(r.series(w, ownerISER)), w.rate(s), w.rate(ceph),
+				s.spread(ceph), s.spread(r.series(w, releaseOwner))})
+		}
+	}
+	return t
+}
+
+func (r *Report) clusterCostTable() table {
+	t := table{{"Workload", "Target", "p50", "p99", "CPU, µs", "Disk writes", "Disk reads", "Downloads"}}
+	for _, w := range workloads {
+		name := w.name
+		for _, v := range [][2]string{{ownerISER, "iSER"}, {owner, "TCP"}, {releaseOwner, "Last release"}, {peerCeph, "Ceph RBD"}} {
+			if m := r.series(w, v[0]).Median; m.Operations > 0 && w.inClusterTable() {
+				t = append(t, []string{name, v[1], micro(m.P50), micro(m.P99), number(m.CPUPerOp), perByte(m.DiskWritten), perByte(m.DiskRead), perByte(m.Downloaded)})
+				name = ""
+			}
+		}
+	}
+	return t
+}
+
 func (r *Report) steadyTable() table {
-	t := table{{"Workload", "Depth", ours, "p99", "p99 of tgt", "vs. tgt", "By fio", "vs. last release"}}
+	t := table{{"Workload", "Depth", ours, "p99", "p99 of tgt", "vs. tgt", "p99 vs. tgt", "vs. last release"}}
 	for w, s := range r.measured(ours) {
-		tgt := r.series(w, peerTgt)
+		tgt, tail := r.series(w, peerTgt), 0.0
+		if tgt.Median.P99 > 0 {
+			tail = s.Median.P99 / tgt.Median.P99
+		}
 		t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), micro(s.Median.P99), micro(tgt.Median.P99), s.spread(tgt),
-			number(r.series(w, oursByFio).ratio(r.series(w, tgtByFio))), s.spread(r.series(w, release))})
+			number(tail), s.spread(r.series(w, release))})
 	}
 	return t
 }
@@ -123,6 +183,9 @@ func (r *Report) serialTable() table {
 
 // rate formats the median speed of a series of this workload.
 func (w workload) rate(s *Series) string {
+	if s.Samples == nil {
+		return "-"
+	}
 	if w.block < 64<<10 {
 		return number(s.Median.PerSecond) + " IOPS"
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -32,27 +33,40 @@ const (
 	skewed          // sends nine in ten reads to a twentieth of the volume
 	commit          // flushes after each write, on a second volume
 	besideBulk      // commits while bulkNeighbour runs
+	many            // uses all small volumes at once, each at the full depth
+	pause           // measures one of faults
 )
 
-// compared returns the targets of the main table, and more.
-func compared(more ...string) []string {
-	return append([]string{ours, release, peerTgt, oursByFio, tgtByFio}, more...)
-}
+// The targets of the two main tables.
+var (
+	threeCopies = []string{owner, ownerISER, peerCeph, releaseOwner}
+	oneCopy     = []string{ours, release, peerTgt}
+	bothTables  = slices.Concat(threeCopies, oneCopy)
+)
 
-// workloads run in this order, on the same data.
+func with(targets []string, more ...string) []string { return slices.Concat(targets, more) }
+
+// workloads run in this order, on the same data. Sequential writes come late, because the data has to
+// be aged again after them.
 var workloads = []workload{
-	{"read-first", "4 KiB first read", bench.RandRead, 4 << 10, 32, firstRead, compared()},
-	{"read-memory", "4 KiB read from memory", bench.RandRead, 4 << 10, 32, fromMemory, compared(overISER, owner, forwarded)},
+	{"read-memory", "4 KiB read from memory", bench.RandRead, 4 << 10, 32, fromMemory, with(oneCopy, ownClient, overISER, owner, forwarded)},
 	{"read-1m", "1 MiB sequential read", bench.Read, 1 << 20, 4, plain, []string{fullCache}},
 	{"read-skewed", "4 KiB skewed read", bench.RandRead, 4 << 10, 32, skewed, []string{fullCache}},
-	{"read-disk", "4 KiB read from disk", bench.RandRead, 4 << 10, 32, fromDisk, compared()},
-	{"commit-alone", "8 KiB commit", bench.Write, 8 << 10, 1, commit, compared()},
-	{"write-4k", "4 KiB random write", bench.RandWrite, 4 << 10, 32, plain, compared(owner, forwarded)},
-	{"mixed", "8 KiB 70/30 read/write", bench.RandRW, 8 << 10, 32, plain, compared()},
-	{"write-64k", "64 KiB random write", bench.RandWrite, 64 << 10, 16, plain, compared()},
-	{"commit-beside", "8 KiB commit beside a bulk writer", bench.Write, 8 << 10, 1, besideBulk, compared()},
+	{"read-disk", "4 KiB read from disk", bench.RandRead, 4 << 10, 32, fromDisk, oneCopy},
+	{"commit-alone", "8 KiB commit", bench.Write, 8 << 10, 1, commit, bothTables},
+	{"write-4k", "4 KiB random write", bench.RandWrite, 4 << 10, 32, plain, with(bothTables, forwarded)},
+	{"write-many", "4 KiB random write, 32 volumes", bench.RandWrite, 4 << 10, 2, many, threeCopies},
+	{"mixed", "8 KiB 70/30 read/write", bench.RandRW, 8 << 10, 32, plain, bothTables},
+	{"write-64k", "64 KiB random write", bench.RandWrite, 64 << 10, 16, plain, bothTables},
+	{"commit-beside", "8 KiB commit beside a bulk writer", bench.Write, 8 << 10, 1, besideBulk, oneCopy},
 	bulkNeighbour,
-	{"write-1m", "1 MiB sequential write", bench.Write, 1 << 20, 16, plain, compared(compressible, fullCache)},
+	{"write-1m", "1 MiB sequential write", bench.Write, 1 << 20, 16, plain, with(bothTables, ownClient, compressible, fullCache)},
+	{"read-first", "4 KiB first read", bench.RandRead, 4 << 10, 32, firstRead, oneCopy},
+	{key: "pause-frozen", name: "A follower freezes", mode: pause, targets: []string{owner}},
+	{key: "pause-frozen-leader", name: "The leader freezes", mode: pause, targets: []string{owner}},
+	{key: "pause-killed", name: "A follower is killed", mode: pause, targets: []string{owner}},
+	{key: "pause-killed-leader", name: "The leader is killed", mode: pause, targets: []string{owner}},
+	{key: "pause-restarted", name: "A follower is killed and restarts", mode: pause, targets: []string{owner}},
 }
 
 // bulkNeighbour has no key, because it runs only as part of a besideBulk workload.
@@ -64,24 +78,60 @@ const commitBytes, commitVolumeBytes = 32 << 20, 4 << 30
 
 func (w workload) commits() bool { return w.mode == commit || w.mode == besideBulk }
 
-// job is a workload on a range of a LUN.
+// fits reports whether the workload is possible on a target.
+func (w workload) fits(c setup, t target) bool {
+	switch w.mode {
+	case many:
+		return c.copies > 1
+	case pause:
+		return t.name == owner || t.name == releaseOwner
+	}
+	return w.key != ""
+}
+
+// path is a host's way to a volume.
+type path struct {
+	portal string // empty for Ceph
+	lun    int
+}
+
+// job is a workload on the same range of one or more volumes.
 type job struct {
 	workload
-	portal       string
-	lun          uint16
+	paths        []path
 	offset, size int64
-	duration     time.Duration // 0: one pass
+	duration     time.Duration // 0: until amount is reached
+	amount       int64         // bytes for each volume; 0: one pass
+	fio          string        // the binary; empty: isergate's initiator
+	cephConf     string
 	seed         uint64
 	iser         bool
 	data         []byte // to take writes from; nil: random bytes
 }
 
-// run runs the job with isergate's initiator. A failed operation is an error.
+// run runs the job. A failed operation is an error.
 func (j job) run(ctx context.Context) (*bench.Result, error) {
+	if j.fio != "" {
+		return j.runFio(ctx)
+	}
+	if j.pattern != bench.Write || len(j.paths) == 1 {
+		return j.runSessions(ctx, j.paths)
+	}
+	// The sessions of one run would share their position. Only the fill comes here, and needs no result.
+	return nil, forEach(ctx, len(j.paths), 4, func(ctx context.Context, i int) error {
+		_, err := j.runSessions(ctx, j.paths[i:i+1])
+		return err
+	})
+}
+
+// runSessions runs the job with isergate's initiator, in one session for each path.
+func (j job) runSessions(ctx context.Context, paths []path) (*bench.Result, error) {
+	var opened atomic.Int64
 	o := bench.Options{Pattern: j.pattern, BlockSize: j.block, Depth: j.depth, Offset: uint64(j.offset), Size: uint64(j.size),
-		Duration: j.duration, Grace: stopPatience, Seed: j.seed, Open: j.open, Force: true}
+		Sessions: len(paths), Duration: j.duration, Grace: waitPatience, Seed: j.seed, Force: true,
+		Open: func(ctx context.Context) (*bench.Opened, error) { return j.open(ctx, paths[opened.Add(1)-1]) }}
 	if j.duration == 0 || j.mode == firstRead {
-		o.Count = uint64(j.size) / uint64(j.block)
+		o.Count = uint64(cmp.Or(j.amount, j.size)) / uint64(j.block) * uint64(len(paths))
 	}
 	r, err := bench.Run(ctx, o)
 	if err = cmp.Or(ctx.Err(), err); err == nil && r.Errors+r.Unfinished > 0 {
@@ -90,9 +140,9 @@ func (j job) run(ctx context.Context) (*bench.Result, error) {
 	return r, err
 }
 
-// open logs in at the job's portal. Unlike bench.OpenLUN, it does not move to the volume's owner.
-func (j job) open(ctx context.Context) (*bench.Opened, error) {
-	o := initiator.Options{Portal: j.portal, InitiatorName: fmt.Sprint(initiatorName, j.lun), TargetName: targetName}
+// open logs in at the path's portal. Unlike bench.OpenLUN, it does not move to the volume's owner.
+func (j job) open(ctx context.Context, p path) (*bench.Opened, error) {
+	o := initiator.Options{Portal: p.portal, InitiatorName: fmt.Sprint(initiatorName, p.lun), TargetName: targetName}
 	if j.iser {
 		if err := bench.Carry(&o, bench.ISER, false); err != nil {
 			return nil, err
@@ -103,7 +153,7 @@ func (j job) open(ctx context.Context) (*bench.Opened, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := s.OpenLUN(ctx, j.lun)
+	l, err := s.OpenLUN(ctx, uint16(p.lun))
 	if err != nil {
 		s.Close()
 		return nil, err
