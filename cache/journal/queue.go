@@ -15,7 +15,7 @@ type queue struct {
 	highest uint64              // of all tags
 	count   uint64              // entries so far
 
-	volume      [16]byte  // of the last independent entry
+	volume      [16]byte  // of the last independent write
 	mixed       bool      // another volume has followed since the last batch
 	sharedUntil time.Time // until then, batches are kept short
 	owed        bool      // the last batch left out an entry only for its size
@@ -28,6 +28,8 @@ func (q *queue) push(e *Entry) {
 	start := q.highest
 	if e.Independent {
 		start = max(q.clock, q.last[e.Volume])
+	}
+	if e.Independent && e.Kind.reserved() { // idle volumes journal fences and notes too
 		q.mixed = q.mixed || e.Volume != q.volume && q.volume != [16]byte{}
 		q.volume = e.Volume
 	}

@@ -76,3 +76,15 @@ func TestBatchSizeFollowsTheDevice(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyWritesShortenBatches(t *testing.T) {
+	for kind, want := range map[Kind]bool{KindFence: false, KindNote: false, KindData: true, KindZero: true} {
+		var q queue
+		for i, k := range []Kind{KindData, kind, KindData} {
+			q.push(&Entry{Record: Record{Volume: [16]byte{byte(1 + i%2)}, Kind: k}, Independent: true})
+		}
+		if got := q.shared(time.Now()); got != want {
+			t.Errorf("after another volume's %v record, shared is %t", kind, got)
+		}
+	}
+}
