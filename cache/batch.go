@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"time"
@@ -31,61 +30,16 @@ func (b Batch) Start() {
 
 // batched is the state of an op after Landing.Submit.
 type batched struct {
-	ready   func(reached bool) // nil: the op is not batched
-	due     Level
+	ready   func(reached bool)
 	lsn     LSN
 	since   time.Time // when the current wait began
 	reached bool
-}
-
-// Submit is the first half of Commit, and does not wait. If it returns true, ready is called once,
-// possibly before Submit returns, and must not block or call the engine. The caller then calls
-// Commit, which does not wait if reached is true.
-//
-// If Submit returns false and no error, the write cannot be batched, and nothing was done. An error
-// ends the Landing.
-func (l *Landing) Submit(fua bool, ready func(reached bool)) (_ Batch, submitted bool, err error) {
-	o, v := l.o, l.o.v
-	due, b := v.Due(fua), Batch{v.e.journal, v.sender()}
-	if due == Object || due == Memory && !v.replicated || v.lost.Load() || due == Quorum && v.isDegraded(0) {
-		return b, false, nil
-	}
-	o.batch = batched{ready: ready, due: due, since: time.Now()}
-	o.entry.Patient = true
-	_, err = o.submit(l.record(), due, false)
-	return b, err == nil, err
-}
-
-// journaled passes the journal's result to the op's waiter. A quorum write then waits for the replicas.
-func (o *op) journaled(err error, now time.Time) {
-	b := &o.batch
-	if !o.told {
-		o.done <- err
-	}
-	if b.ready == nil {
-		return
-	}
-	o.v.waits.journal.add(now.Sub(b.since))
-	b.lsn, b.since = LSN(o.entry.LSN), now
-	if err == nil && b.due == Quorum {
-		o.v.uncommitted.add(o)
-	} else {
-		o.wake(err == nil)
-	}
 }
 
 // wake hands the op back to its command, which may recycle it at once.
 func (o *op) wake(reached bool) {
 	o.batch.reached = reached
 	o.batch.ready(reached)
-}
-
-func (o *op) finishBatched(ctx context.Context, fua bool) error {
-	due := o.batch.due
-	if o.batch.reached {
-		due = Memory // nothing is left to wait for, even if a failover has since reset the watermarks
-	}
-	return o.finishWrite(ctx, due, o.batch.lsn, fua)
 }
 
 // uncommitted holds a volume's batched writes that are in its journal and wait for a quorum.

@@ -504,7 +504,7 @@ func (h *history) resize(ctx context.Context, v *Volume, rng *rand.Rand) error {
 	o := v.newOp()
 	o.note, o.entry.Payload = &note{Size: w.size}, [][]byte{b}
 	h.note(w)
-	lsn, err := o.submit(journal.Record{Kind: journal.KindNote, PayloadBytes: uint32(len(b))}, Local, false)
+	lsn, err := o.submit(journal.Record{Kind: journal.KindNote, PayloadBytes: uint32(len(b))}, Local, caller)
 	if err != nil {
 		h.drop(w)
 		if errors.Is(err, journal.ErrFull) {

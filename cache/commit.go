@@ -60,11 +60,10 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 		} else {
 			v.unsynced.pop(last)
 		}
-		switch {
-		case rec.Kind == journal.KindNote:
+		if rec.Kind == journal.KindNote {
 			v.noted(o.note, rec)
 			v.snaps.journaledLocked(o.note.Snapshots, last)
-		case rec.Kind != journal.KindZero || !o.early: // in the place of what is in memory only, as far as nothing newer is there
+		} else { // in the place of what is in memory only, as far as nothing newer is there
 			v.dirty.Insert(destage.ExtentOf(rec, en.Loc, v.cfg.BlockSize))
 		}
 	}

@@ -213,7 +213,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 		w.off, w.n = place(blocks / 2)
 		if o, err = v.reserve(ctx, 0, nil); err == nil {
 			h.note(w)
-			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n)}, due, false)
+			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n)}, due, caller)
 		}
 	case 1:
 		w.kind = journal.KindSame
@@ -223,7 +223,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 		if o, err = v.reserve(ctx, bs, nil); err == nil {
 			copy(o.mem.bufs[0], w.data)
 			h.note(w)
-			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n), PayloadBytes: uint32(bs)}, due, false)
+			lsn, err = o.submit(journal.Record{Kind: w.kind, Offset: uint64(w.off), Length: uint64(w.n), PayloadBytes: uint32(bs)}, due, caller)
 		}
 	default:
 		w.kind = journal.KindData
@@ -240,13 +240,13 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 			if ready := make(chan bool, 1); w.off/bs%2 == 1 {
 				var batch Batch
 				if batch, batched, err = l.Submit(fua, func(reached bool) { ready <- reached }); batched {
-					lsn, due = LSN(o.entry.LSN), o.batch.due
+					lsn, due = LSN(o.entry.LSN), o.due
 					batch.Start()
 					<-ready
 				}
 			}
 			if !batched && err == nil {
-				lsn, err = o.submit(l.record(), due, false)
+				lsn, err = o.submit(l.record(), due, caller)
 			}
 		}
 	}
@@ -262,11 +262,7 @@ func (h *history) finish(ctx context.Context, w *histWrite, o *op, due Level, ls
 	h.mu.Lock()
 	w.lsn = lsn
 	h.mu.Unlock()
-	if o.batch.ready != nil {
-		if err := o.finishBatched(ctx, false); err != nil {
-			return err
-		}
-	} else if err := o.finish(ctx, due, lsn); err != nil {
+	if err := o.finish(ctx); err != nil {
 		return err
 	}
 	h.mu.Lock()

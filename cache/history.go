@@ -47,16 +47,6 @@ func (e *InDoubtError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *InDoubtError) Unwrap() error { return e.Err }
 
-// finishWrite is finish for a write that consists of one record.
-func (o *op) finishWrite(ctx context.Context, due Level, lsn LSN, fua bool) error {
-	epoch := o.entry.Record.Epoch
-	err := o.finish(ctx, due, lsn)
-	if err != nil && errors.Is(err, ErrStandby) {
-		return &InDoubtError{Attempt{Epoch: epoch, LSN: lsn, FUA: fua}, err}
-	}
-	return err
-}
-
 // notTaken marks the ErrStandby of a write that has not reached the journal.
 func notTaken(err error) error {
 	if errors.Is(err, ErrStandby) {

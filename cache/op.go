@@ -8,7 +8,7 @@ import (
 )
 
 // op is one journal record on its way. Two hold it, and who lets go last recycles it: the command, until finish,
-// settle or abandon, and the journal, from Submit until Synced or Failed.
+// awaitJournal or abandon, and the journal, from Submit until Synced or Failed.
 type op struct {
 	v       *Volume
 	entry   journal.Entry
@@ -17,15 +17,14 @@ type op struct {
 	space   int64    // bytes of the journal
 	large   int64    // bytes of Engine.large
 	class   journal.Class
-	ahead   int64  // bytes of Engine.ahead; 0: the write is answered after the sync
-	early   bool   // readable since submit
-	told    bool   // answered by submit: nobody waits on done
-	last    bool   // the command settles the op next, and may do the journal's work
-	mark    uint64 // of the Replicator
-	office  uint64 // in which it was reserved; see Volume.offices
-	lead    journal.Lead
-	note    *note      // of a Note record
-	done    chan error // buffered
+	ahead   int64 // bytes of Engine.ahead; 0: the write is answered after the sync
+	due     Level
+	waiter  waiter
+	mark    uint64       // of the Replicator
+	office  uint64       // in which it was reserved; see Volume.offices
+	lead    journal.Lead // of a committer
+	note    *note        // of a Note record
+	done    chan error   // buffered
 	wait    budgetWaiter
 	holders atomic.Int32
 	landing Landing

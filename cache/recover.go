@@ -356,10 +356,7 @@ func (v *Volume) fence() (*op, error) {
 	if v.lost.Load() {
 		o.entry.Record.Flags = flagLost
 	}
-	o.entry.User = o
-	o.holders.Add(1)
-	if err := v.e.journal.Submit(&o.entry); err != nil {
-		o.holders.Add(-1)
+	if _, err := o.enqueue(false); err != nil {
 		o.leave()
 		return nil, err
 	}

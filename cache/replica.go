@@ -168,7 +168,7 @@ func (r *Replica) End() (Entry, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.told = true
+	o.waiter = nobody
 	return o, nil
 }
 
@@ -187,7 +187,7 @@ func (v *Volume) journalNote(n note, epoch uint64, lsn LSN, mark uint64) error {
 	if err != nil {
 		return err
 	}
-	o.told = true
+	o.waiter = nobody
 	_, err = o.Journal(epoch, lsn, mark, false)
 	return err
 }
@@ -207,7 +207,7 @@ func (r *Replica) Receive(ctx context.Context, rec journal.Record, needed bool, 
 		return nil, errSpillFull
 	}
 	o := v.newOp()
-	o.told = true
+	o.waiter = nobody
 	if rec.Kind == journal.KindNote {
 		o.entry.Payload = [][]byte{make([]byte, n)}
 	} else {
@@ -277,47 +277,6 @@ func (o *op) Abandon() { o.abandon() }
 // MoreFollow implements BatchEntry.
 func (o *op) MoreFollow() { o.entry.Patient = true }
 
-// Journal implements Entry.
-func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead journal.Lead, err error) {
-	v, waited := o.v, !o.told // by the command, which holds the op; else it may be gone once it is submitted
-	o.mark = mark
-	o.entry.Epoch, o.entry.LSN, o.entry.User = epoch, uint64(lsn), o
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if err = v.over(); err == nil || errors.Is(err, ErrFenced) && o.repeatsStandingLocked() {
-		if waited {
-			o.holders.Add(1)
-		}
-		v.next = lsn
-		if o.note == nil || o.note.Standing == nil {
-			v.inFlight.add(o)
-		}
-		// A note has no reservation, and an error would fail the replica. Waiting for the journal's
-		// queue to drain would deadlock, because its callbacks need the locks that are held here.
-		err = v.e.extended(func() (err error) {
-			if mayLead && (!waited || o.last) {
-				lead, err = v.e.journal.SubmitToLead(&o.entry)
-				return err
-			}
-			return v.e.journal.Submit(&o.entry)
-		})
-		if err == nil {
-			if waited {
-				o.lead = lead
-			}
-			return lead, nil
-		}
-		err = fmt.Errorf("%w: %w", ErrJournal, err)
-		if waited {
-			o.holders.Add(-1)
-		}
-	}
-	if !waited {
-		o.abandon()
-	}
-	return journal.Lead{}, err
-}
-
 // repeatsStandingLocked reports whether the op is a standing that promises nothing new, as when a
 // segment is released. A fenced volume takes those. An error would pass it from node to node, until
 // too few replicas are left to serve it and none reports the fence.
@@ -358,30 +317,6 @@ func (v *Volume) sender() Sender {
 		return batcher.Sender()
 	}
 	return nil
-}
-
-// replicate has the Replicator give a write of this node's its place.
-func (o *op) replicate(rec journal.Record) (LSN, error) {
-	if o.office != o.v.offices.Load() { // another node may have taken the same write since, and newer ones
-		o.abandon()
-		return 0, ErrNotTaken
-	}
-	o.entry.Record = rec
-	o.entry.TakeDigest()
-	var err error
-	if batcher, ok := o.v.rep.(BatchReplicator); ok && o.entry.Patient {
-		err = batcher.Queue(o)
-	} else {
-		err = o.v.rep.Append(o)
-	}
-	if err != nil {
-		o.abandon()
-		if errors.Is(err, ErrStandby) {
-			err = ErrNotTaken
-		}
-		return 0, err
-	}
-	return LSN(o.entry.LSN), nil // the command holds the op: nobody else writes to it
 }
 
 // flyer is a record that was handed to the journal and may not be there yet.

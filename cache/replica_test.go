@@ -56,11 +56,18 @@ func TestRoleEndsRightAfterAnEarlyAttach(t *testing.T) {
 }
 
 // When a cluster is founded, all volumes journal notes at once, faster than the disk takes them.
+// The volume stays unlocked while the journal grows.
 func TestReplicaNotesOutgrowTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, a, release := newWorld(), &alone{}, make(chan struct{})
 		o, held := w.options(t), new(atomic.Bool)
-		o.FS = vfs.Faulty(o.FS, func(op vfs.Op, _ string, _ int64, _ int) error {
+		var watched atomic.Pointer[Volume]
+		var unlocked atomic.Bool
+		o.FS = vfs.Faulty(o.FS, func(op vfs.Op, name string, _ int64, _ int) error {
+			if v := watched.Load(); v != nil && op == vfs.OpCreate && strings.Contains(name, "journal") && v.mu.TryRLock() {
+				v.mu.RUnlock()
+				unlocked.Store(true)
+			}
 			if op == vfs.OpSyncData && held.Swap(false) {
 				<-release
 			}
@@ -70,12 +77,16 @@ func TestReplicaNotesOutgrowTheJournal(t *testing.T) {
 		succeed(t, err)
 		defer closeEngine(t, e)
 		defer close(release)
-		a.open(t, e, w.config("v", 1))
+		v := a.open(t, e, w.config("v", 1))
 		synctest.Wait()
+		watched.Store(v)
 		held.Store(true)
 		for mark := range uint64(o.JournalBytes / blockBytes) {
 			succeed(t, a.r.Stand(Standing{Incarnation: [16]byte{1}}, mark+1))
 			synctest.Wait()
+		}
+		if !unlocked.Load() {
+			t.Error("the journal did not grow, or the volume was locked meanwhile")
 		}
 	})
 }

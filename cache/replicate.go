@@ -46,6 +46,19 @@ type Entry interface {
 	Abandon()
 }
 
+type epochKey struct{}
+
+// InEpoch returns a context for commands that another node has taken for an epoch of a volume that several hold: in another one they write nothing, and end with ErrStandby.
+func InEpoch(ctx context.Context, epoch uint64) context.Context {
+	return context.WithValue(ctx, epochKey{}, epoch)
+}
+
+// EpochOf returns the epoch that InEpoch has set.
+func EpochOf(ctx context.Context) (epoch uint64, ok bool) {
+	epoch, ok = ctx.Value(epochKey{}).(uint64)
+	return epoch, ok
+}
+
 // Standing is where a node stands with a volume beside its records: see cluster/replication, whose notion this is. The journal keeps it in its place among the
 // records. It voids those behind End, and all if the incarnation is another than before.
 type Standing struct {

@@ -2,6 +2,8 @@ package cache
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/isergate/isergate/cache/journal"
@@ -25,6 +27,80 @@ func (v *Volume) class() journal.Class {
 		c |= journal.Heavy
 	}
 	return c
+}
+
+func roundUp(n, to int64) int64 { return (n + to - 1) / to * to }
+
+// chargeOf is what a record with so many bytes of payload takes of the dirty budget.
+func chargeOf(payload int64) int64 { return max(roundUp(payload, blockBytes), blockBytes) }
+
+// reserve takes dirty budget and journal space for one record, and memory for its
+// payload. This is where back-pressure acts, and only here. share is nil unless the write awaits a
+// host's data; it is released before a wait for room.
+func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Claim) (*op, error) {
+	office := v.offices.Load()
+	if err := v.admitWrite(ctx); err != nil {
+		return nil, err
+	}
+	if err := v.awaitUnlock(ctx); err != nil {
+		return nil, err
+	}
+	if err := v.serving(); err != nil {
+		return nil, err
+	}
+	if epoch, ok := EpochOf(ctx); ok && epoch != v.officeEpoch.Load() { // read after offices: see appendReplicated
+		return nil, ErrStandby
+	}
+	if stalled := v.e.journal.Stalled(); stalled > v.e.opt.UnmetAfter {
+		v.contractUnmet(Local, v.local.get().LSN, false)
+		return nil, fmt.Errorf("%s: %w", v.e.describeStall(stalled.Round(time.Second)), ErrBusy)
+	}
+	if v.e.space.fileDeleted.Load() {
+		return nil, fmt.Errorf("a file of the journal was deleted: %w", ErrBusy)
+	}
+	o := v.newOp()
+	o.charge, o.space, o.class, o.office = chargeOf(payload), payload, v.class(), office
+	if payload > smallWriteBytes {
+		o.large = payload
+	}
+	p := v.policy.Load()
+	if p.Ack == Memory && share == nil {
+		o.ahead = o.charge
+	}
+	if o.takeNow() {
+		return o, nil
+	}
+	if share != nil {
+		share.Release()
+	}
+	defer v.waits.backpressure.addSince(time.Now())
+	wait := v.e.opt.CommandWait
+	if p.OnUnmet == Error {
+		wait = v.e.opt.UnmetAfter
+	}
+	if v.replicated {
+		var done context.CancelFunc
+		ctx, done = v.whileServed(ctx)
+		defer done()
+	}
+	err := o.take(ctx, time.Now().Add(wait))
+	if err == nil {
+		return o, nil
+	}
+	o.leave()
+	switch {
+	case errors.Is(context.Cause(ctx), ErrStandby):
+		return nil, ErrStandby
+	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
+		v.writeRefused(chargeOf(payload))
+		if v.policy.Load().OnUnmet == Error {
+			return nil, fmt.Errorf("no room for a write in %s: %w", wait, ErrBudget)
+		}
+		return nil, fmt.Errorf("no room for a write in %s: %w", wait, ErrBusy)
+	case errors.Is(err, journal.ErrFailed):
+		return nil, fmt.Errorf("%w: %w", ErrJournal, err)
+	}
+	return nil, err
 }
 
 // takeNow takes what the op needs if there is no need to wait for any of it.

@@ -228,7 +228,7 @@ func TestFlushCoversWhatIsReadable(t *testing.T) {
 			t.Fatal(err)
 		}
 		copy(o.mem.bufs[0], make([]byte, 512))
-		lsn, err := o.submit(journal.Record{Kind: journal.KindData, Length: 512, PayloadBytes: 512}, Local, false)
+		lsn, err := o.submit(journal.Record{Kind: journal.KindData, Length: 512, PayloadBytes: 512}, Local, caller)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -238,7 +238,7 @@ func TestFlushCoversWhatIsReadable(t *testing.T) {
 		if err := v.Flush(t.Context()); !errors.Is(err, ErrUnmet) {
 			t.Errorf("flush while a readable write is not in the bucket: %v", err)
 		}
-		if err := o.finish(t.Context(), Local, lsn); err != nil {
+		if err := o.finish(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 	})

@@ -144,10 +144,10 @@ func (v *Volume) editTable(ctx context.Context, e volumelog.TableEdit) (lsn LSN,
 		o.abandon()
 		return 0, err
 	}
-	due, submitted := v.noteLevel(), false
+	submitted := false
 	submit := func(h *writeHold) {
 		if submitted = h == nil || h.office == o.office; submitted {
-			lsn, err = o.submitLast(o.entry.Record, due)
+			lsn, err = o.submit(o.entry.Record, v.noteLevel(), committer)
 		}
 	}
 	if e.New.Group == uuid.Nil {
@@ -163,7 +163,7 @@ func (v *Volume) editTable(ctx context.Context, e volumelog.TableEdit) (lsn LSN,
 		return 0, err
 	}
 	v.destage.Urge(uint64(lsn))
-	return lsn, o.finish(ctx, due, lsn)
+	return lsn, o.finish(ctx)
 }
 
 // uploadEdit is editTable that also waits for the bucket.
