@@ -51,14 +51,14 @@ func (o *op) delayed() bool {
 	if !o.throttled() {
 		return false
 	}
-	return o.v.tier.DelaysWrites() || !o.v.gc.AdmitsWrite(o.space)
+	return o.v.tier.DelaysWrites(o.space) || !o.v.gc.AdmitsWrite(o.space)
 }
 
 // pace waits until the op is due, for at most three quarters of the time to the deadline. It fails only if ctx ends.
 func (o *op) pace(ctx context.Context, deadline time.Time) error {
 	v, p := o.v, &o.v.pacing
 	if o.throttled() {
-		if err := v.tier.AwaitMoves(ctx, time.Until(deadline)/4); err != nil {
+		if err := v.tier.AwaitMoves(ctx, o.space, time.Until(deadline)/4); err != nil {
 			return err
 		}
 		if d := min(v.gc.DelayWrite(o.space), time.Until(deadline)/4); d > 0 && backoff.Sleep(ctx, d) != nil {

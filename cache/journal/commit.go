@@ -307,7 +307,7 @@ func fillSums(into []uint32, table []byte) {
 }
 
 func writeAll(s *segment, iov [][]byte, block uint32, bytes int64) error {
-	n, err := s.writer().WritevAt(iov, int64(block)*BlockSize)
+	n, err := s.out.WritevAt(iov, int64(block)*BlockSize)
 	if err == nil && int64(n) != bytes {
 		err = io.ErrShortWrite
 	}
@@ -424,7 +424,7 @@ func (j *Journal) writeSynced(s *segment, b []byte, block uint32) error {
 func (j *Journal) writeDurably(s *segment, iov [][]byte, block uint32, bytes int64) (wrote, took time.Duration, err error) {
 	step := func() (err error) {
 		if wrote, err = j.timed(func() error { return writeAll(s, iov, block, bytes) }); err == nil {
-			took, err = j.timed(s.writer().SyncData)
+			took, err = j.timed(s.out.SyncData)
 		}
 		return err
 	}

@@ -22,7 +22,7 @@ type Pool interface {
 	// have the size of a segment and begin with two blocks of zeros, durably. swap consumes it, and reports
 	// whether the segment's file has become kept. Blocks serves the segment until Exchange returns.
 	Exchange(generation uint64, swap func(spare, kept string) bool)
-	// Buffered is called once for each new segment, and says whether to write it through the page cache.
+	// Buffered is never called. It remains for compatibility.
 	Buffered() bool
 }
 
@@ -48,7 +48,6 @@ func (j *Journal) offer(pool Pool, old *segment) (s *segment, err error) {
 			return s != old
 		})
 	}
-	s.buffered = pool != nil && pool.Buffered()
 	j.mu.Lock()
 	j.slots[s.slot], j.leaving = s, nil
 	j.mu.Unlock()

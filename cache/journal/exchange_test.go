@@ -23,7 +23,7 @@ func keptPath(generation uint64) string {
 	return filepath.Join(testDir, fmt.Sprint(PoolPrefix, generation))
 }
 
-func (p *greedyPool) Buffered() bool { return len(p.kept)%2 == 1 }
+func (p *greedyPool) Buffered() bool { return false }
 
 func (p *greedyPool) Exchange(generation uint64, swap func(spare, kept string) bool) {
 	spare := filepath.Join(testDir, PoolPrefix+"spare")

@@ -122,7 +122,7 @@ func (g *Gatherer) read(j *Journal, pieces []Piece, done int64) (filled int64, e
 		}
 	}
 	window := g.window[:end-from]
-	n, err := s.writer().ReadAt(window, from)
+	n, err := s.out.ReadAt(window, from)
 	if n != len(window) && own < end { // it may be something else's block that cannot be read
 		end, window = own, window[:own-from]
 		n, err = s.out.ReadAt(window, from)

@@ -390,8 +390,7 @@ type segment struct {
 	blocks uint32
 	sums   []uint32 // per block: checksum of a payload block; header blocks have 0 and are not read through it
 
-	buffered bool       // it is written through file; set before it becomes active
-	batches  []batchRef // appended by who commits, and read once the segment is sealed
+	batches []batchRef // appended by who commits, and read once the segment is sealed
 
 	// Guarded by Journal.mu.
 	generation uint64 // 0: free
@@ -401,14 +400,6 @@ type segment struct {
 	sealed     bool // its last batch says that nothing follows
 	unneeded   bool // Release was called
 	released   bool // and it is so for all older ones
-}
-
-// writer returns the handle that writes and syncs the current segment.
-func (s *segment) writer() vfs.File {
-	if s.buffered {
-		return s.file
-	}
-	return s.out
 }
 
 func (s *segment) close() error {

@@ -31,6 +31,13 @@ func (d *Disk) Footprint() (bytes int64, evictions uint64) {
 	return fileBytes(d.index.slots), d.index.evicted
 }
 
+// FreeBytes returns the space of the data file's free slots.
+func (d *Disk) FreeBytes() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return int64(d.index.lists[listFree].n) * slotBytes
+}
+
 // limitLocked returns the number of slots to which the file may grow.
 func (d *Disk) limitLocked() uint32 {
 	lists := &d.index.lists

@@ -128,11 +128,22 @@ func (d *Disk) enqueue(ctx context.Context, u update, copied int) bool {
 func (d *Disk) AwaitRoom(ctx context.Context) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for q := &d.queue; q.bytes >= batchBytes/2 || len(q.copies) >= copiedBytes/2 || len(q.updates) >= batchUpdates/2; {
+	for d.queue.halfFull() {
 		if !d.waitLocked(ctx) {
 			return
 		}
 	}
+}
+
+// HasRoom reports whether the writer keeps up, so that AwaitRoom would not wait.
+func (d *Disk) HasRoom() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return !d.queue.halfFull() && d.fullSince.IsZero() && d.dirty.blocks <= d.dirty.urgent
+}
+
+func (b *batch) halfFull() bool {
+	return b.bytes >= batchBytes/2 || len(b.copies) >= copiedBytes/2 || len(b.updates) >= batchUpdates/2
 }
 
 func (d *Disk) pushLocked(u update) {
@@ -346,7 +357,8 @@ func (d *Disk) endWrite(slot uint32, at, n uint64, overwrite bool) {
 }
 
 // place enters an update in the index and returns its slot, or 0 if there is no room, and its first
-// sector in that slot. overwrite reports whether the slot already holds one of its blocks.
+// sector in that slot. overwrite reports whether the slot already holds one of its blocks, or is
+// an older line that a write updates.
 func (d *Disk) place(u *update) (slot uint32, at uint64, overwrite bool, err error) {
 	x, line := &d.index, u.from/LineSectors
 	d.mu.Lock()
@@ -366,7 +378,8 @@ func (d *Disk) place(u *update) (slot uint32, at uint64, overwrite bool, err err
 		}
 		s = x.admit(u.v, uint32(line), u.source)
 	}
-	overwrite = x.entries[s].blocks&blocks != 0
+	e := &x.entries[s]
+	overwrite = e.blocks&blocks != 0 || u.source == Written && e.blocks&^e.dirty != 0
 	x.addBlocks(s, blocks, u.source)
 	return s, u.from % LineSectors, overwrite, nil
 }

@@ -40,6 +40,9 @@ func (ix *Index) stepBlocks() uint32 {
 // Compact empties a file by appending its live blocks to another. It may make one file more. Blocks
 // that cannot be read are dropped.
 func (ix *Index) Compact(segment uint64) error {
+	if segment == ix.output.id {
+		ix.output.close()
+	}
 	stepBlocks := ix.stepBlocks()
 	window := vfs.AlignedBytes(int(stepBlocks) * blockBytes)
 	var y fair.Yielder
@@ -89,7 +92,7 @@ func (ix *Index) compactStep(list []survivor, window []byte) error {
 	err := ix.readSeals(ctx, source, first, seals)
 	for rest := list; len(rest) > 0 && err == nil; {
 		n, from, to := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].Extent })
-		rest, err = rest[n:], ix.readBlocks(ctx, source, from, window[(from-first)*blockBytes:(to-first)*blockBytes], !ix.buffering.on.Load())
+		rest, err = rest[n:], ix.readBlocks(ctx, source, from, window[(from-first)*blockBytes:(to-first)*blockBytes], true)
 	}
 	if err != nil {
 		ix.warn("unreadable data in a segment is dropped", err, "segment", source, "block", first)
@@ -172,7 +175,7 @@ func (ix *Index) beginOutput() (err error) {
 	if err != nil {
 		return err
 	}
-	f, err := ix.open(ix.path(id), os.O_RDWR, !ix.buffering.on.Load())
+	f, err := ix.open(ix.path(id), os.O_RDWR, true)
 	if err != nil {
 		return err
 	}

@@ -155,6 +155,9 @@ func (ix *Index) Exchange(generation uint64, swap func(spare, kept string) bool)
 	}
 }
 
+// Buffered implements journal.Pool, which ignores it.
+func (*Index) Buffered() bool { return false }
+
 // takeSpareLocked returns 0 if there is none.
 func (ix *Index) takeSpareLocked() (id uint64) {
 	if len(ix.spares) > 0 {
@@ -203,9 +206,7 @@ func (ix *Index) prepare(id uint64, zeros int64, stop <-chan struct{}) error {
 		if err = vfs.Extend(f, ix.opt.SegmentBytes); err == nil {
 			err = writeZeros(f, zeros, stop)
 		}
-		if !ix.buffering.on.Load() {
-			vfs.DropCached(f) // otherwise each direct write would have to
-		}
+		vfs.DropCached(f) // otherwise each direct write would have to
 		err = cmp.Or(err, f.Close())
 	}
 	if err != nil {

@@ -11,29 +11,27 @@ import (
 // volumeHits remembers which blocks of a volume hosts have read from the pool, so that the data keeps
 // its rank when it moves to the cache's disk. It is not saved.
 type volumeHits struct {
-	mu    sync.Mutex // guards what follows; taken after Index.mu
-	lines map[uint32]lineHits
-	hot   int // of lines
+	mu        sync.Mutex // guards what follows; taken after Index.mu
+	lines     map[uint32]lineHits
+	hot, warm int // of lines
 }
 
 type lineHits struct {
 	blocks uint16
-	hot    bool // a block was read twice
+	rank   rank
 }
 
 // setHitsLocked needs h.mu.
 func (ix *Index) setHitsLocked(h *volumeHits, line uint32, to lineHits) {
-	if was := h.lines[line].hot; was != to.hot {
-		change := 1
-		if was {
-			change = -1
-		}
-		h.hot += change
-		ix.hotLines.Add(int64(change))
+	wasHot, wasWarm := h.lines[line].rank.counts()
+	if isHot, isWarm := to.rank.counts(); isHot != wasHot || isWarm != wasWarm {
+		h.hot, h.warm = h.hot+isHot-wasHot, h.warm+isWarm-wasWarm
+		ix.hotLines.Add(int64(isHot - wasHot))
+		ix.warmLines.Add(int64(isWarm - wasWarm))
 	}
 	before := len(h.lines)
 	switch {
-	case to.blocks == 0 && !to.hot:
+	case to == lineHits{}:
 		delete(h.lines, line)
 	case h.lines == nil:
 		h.lines = map[uint32]lineHits{line: to}
@@ -70,7 +68,10 @@ func (ix *Index) CountHit(id uuid.UUID, part extent.Extent) {
 		if !known && ix.readLines.Load() >= ix.maxReadLines() {
 			return
 		}
-		now := lineHits{was.blocks | blocks, was.hot || was.blocks&blocks != 0}
+		now := lineHits{was.blocks | blocks, was.rank}
+		if was.blocks&blocks != 0 {
+			now.rank = hot
+		}
 		if now != was && ix.segments[part.Loc.Ref] != nil { // it may have been retired during the read
 			ix.setHitsLocked(h, line, now)
 		}
@@ -79,17 +80,17 @@ func (ix *Index) CountHit(id uuid.UUID, part extent.Extent) {
 
 // TakeHits returns a bit for each block of a part that hosts have read, and whether its line is hot.
 // The index forgets both, because the part is moving to the disk.
-func (ix *Index) TakeHits(id uuid.UUID, part extent.Extent) (read uint16, hot bool) {
+func (ix *Index) TakeHits(id uuid.UUID, part extent.Extent) (read uint16, isHot bool) {
 	line, blocks := lineOf(&part)
 	var was lineHits
 	ix.withHits(id, func(h *volumeHits) {
 		was = h.lines[line]
 		ix.setHitsLocked(h, line, lineHits{blocks: was.blocks &^ blocks})
 	})
-	return was.blocks & blocks, was.hot
+	return was.blocks & blocks, was.rank != cold
 }
 
-// HotLines returns the lines of a volume in which a block was read twice, in any order.
+// HotLines returns the hot and warm lines of a volume, in any order.
 func (ix *Index) HotLines(id uuid.UUID) (lines []uint32) {
 	ix.withHits(id, func(h *volumeHits) {
 		if h.hot == 0 {
@@ -97,7 +98,7 @@ func (ix *Index) HotLines(id uuid.UUID) (lines []uint32) {
 		}
 		lines = make([]uint32, 0, h.hot)
 		for line, x := range h.lines {
-			if x.hot {
+			if x.rank != cold {
 				lines = append(lines, line)
 			}
 		}
@@ -114,10 +115,10 @@ func (ix *Index) HotBytes(id uuid.UUID) (n int64) {
 // AllHotBytes returns the sum of HotBytes over all volumes.
 func (ix *Index) AllHotBytes() int64 { return ix.hotLines.Load() * lineSectors * extent.SectorSize }
 
-// IsHot reports whether a block of the line that contains a sector was read twice.
-func (ix *Index) IsHot(id uuid.UUID, sector uint64) (hot bool) {
-	ix.withHits(id, func(h *volumeHits) { hot = h.lines[uint32(sector/lineSectors)].hot })
-	return hot
+// IsHot reports whether the line that contains a sector is hot or warm.
+func (ix *Index) IsHot(id uuid.UUID, sector uint64) (isHot bool) {
+	ix.withHits(id, func(h *volumeHits) { isHot = h.lines[uint32(sector/lineSectors)].rank != cold })
+	return isHot
 }
 
 // maxReadLines limits the hits to a quarter of the index's memory.
@@ -137,14 +138,14 @@ func (ix *Index) TrimHits() (crowded uuid.UUID, ok bool) {
 		h := &v.hits
 		h.mu.Lock()
 		if forget && len(h.lines) > h.hot {
-			hot := make(map[uint32]lineHits, h.hot) // a map never shrinks
+			kept := make(map[uint32]lineHits, h.hot) // a map never shrinks
 			for line, x := range h.lines {
-				if x.hot {
-					hot[line] = x
+				if x.rank != cold {
+					kept[line] = x
 				}
 			}
-			ix.readLines.Add(int64(len(hot) - len(h.lines)))
-			h.lines = hot
+			ix.readLines.Add(int64(len(kept) - len(h.lines)))
+			h.lines = kept
 		}
 		if h.hot > most {
 			crowded, most = id, h.hot

@@ -74,3 +74,31 @@ func TestHitsAreBounded(t *testing.T) {
 		t.Error("60 hot lines need not move")
 	}
 }
+
+func TestRanks(t *testing.T) {
+	ix := newIndex(options(nil, &fakeJournal{}))
+	for n := range uint64(25) { // lines 0 and 1
+		ix.Add(testVolume, write(n), 7)
+	}
+	want := func(when string, hotLines, warmLines int64) {
+		t.Helper()
+		if h, w := ix.AllHotBytes()>>16, ix.AllWarmBytes()>>16; h != hotLines || w != warmLines {
+			t.Errorf("%s: %d hot lines, of which %d are warm", when, h, w)
+		}
+	}
+	for line := range uint32(3) {
+		ix.Mark(testVolume, line, false)
+	}
+	ix.Sweep(testVolume)
+	want("on a replica", 2, 2)
+	ix.Mark(testVolume, 1, false)
+	ix.Sweep(testVolume)
+	want("after a line has left the list", 1, 1)
+	ix.Promote(testVolume)
+	ix.Sweep(testVolume)
+	want("on the new owner", 1, 0)
+	ix.Demote(testVolume)
+	want("on a former owner", 1, 1)
+	ix.Drop(testVolume)
+	want("without the volume", 0, 0)
+}

@@ -59,15 +59,15 @@ type Options struct {
 // compaction has shifted the data. Safe for concurrent use, but only one goroutine may call the methods
 // that change files or retire segments.
 type Index struct {
-	opt       Options
-	log       changeLog
-	handles   handles
-	output    output
-	buffering buffering
-	lastID    uint64 // of the files that the pool has made
-	warnings  rate.Sometimes
+	opt      Options
+	log      changeLog
+	handles  handles
+	output   output
+	lastID   uint64 // of the files that the pool has made
+	warnings rate.Sometimes
 
 	readLines, hotLines atomic.Int64 // entries in the hits of all volumes, and the hot ones among them
+	warmLines           atomic.Int64 // among the hot ones
 	spareCount          atomic.Int32 // len(spares)
 
 	mu       sync.RWMutex // guards what follows; never held across I/O
@@ -198,6 +198,7 @@ func (ix *Index) removeLocked(id uuid.UUID, start, sectors, lsn uint64) bool {
 		delete(ix.volumes, id)
 		ix.readLines.Add(-int64(len(v.hits.lines)))
 		ix.hotLines.Add(-int64(v.hits.hot))
+		ix.warmLines.Add(-int64(v.hits.warm))
 		return true
 	}
 	v.extents.RemoveUpTo(start, sectors, lsn)

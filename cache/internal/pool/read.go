@@ -58,7 +58,6 @@ func (ix *Index) Read(ctx context.Context, id uuid.UUID, parts []extent.Extent, 
 			}
 		}
 		if ix.readWants(ctx, id, r, direct); hit != nil && len(r.wants) > 0 {
-			ix.buffering.countRead()
 			ix.loadIfPaid(r.wants[0].at.Loc.Ref)
 		}
 		for _, w := range r.wants {

@@ -26,9 +26,12 @@ const (
 	spaceInterval = 2 * time.Second
 	failurePause  = 10 * time.Second
 
-	// The share of a file that compaction must free: while the pool could grow instead, in a full cache,
-	// and as the last step before data is evicted.
-	garbageWithRoom, garbageWhenFull, garbageToFit = 0.9, 0.5, 0.1
+	// The share of a file that compaction must free: while the pool could grow instead, while its data
+	// could move to lines instead, and in a full cache.
+	garbageWithRoom, garbageWhileFitting, garbageWhenFull = 0.9, 0.7, 0.5
+
+	// The lines keep up to slackFiles of free slots for the next moves, because shrinking copies lines too.
+	slackFiles = 2
 
 	// crowdedLines hot lines move at a time when the pool can remember no more.
 	crowdedLines = 1024
@@ -40,12 +43,14 @@ type cleaner struct {
 	idle     chan struct{} // a send succeeds when no work is left, and starts another pass
 	step     atomic.Pointer[cleaning]
 	adopting atomic.Bool
+	inLines  atomic.Bool  // see poolSpace
+	advance  atomic.Int64 // bytes that heavy writers may write without a spare; see reclaim
 
 	// Of cleanLoop.
 	evictions uint64    // of the disk, when last seen
 	fullUntil uint64    // the journal's generation up to which the cache counts as full
 	failedAt  time.Time // of the last I/O error
-	merged    uint64    // the segment at which the last search for shared lines ended
+	searched  uint64    // the file at which the last search of chooseReclaim ended
 }
 
 // cleaning is a step of the cleaner that writers may wait for.
@@ -99,10 +104,22 @@ type poolSpace struct {
 	wantedSpares  int
 	bySize        int // what cache.read_cache leaves beside the lines
 	byDevice      int // what the file system has room for
+	freeSlots     int // what the lines have and do not use
 	full          bool
+	inLines       bool // the data fits, but its lines leave the pool little room
 }
 
 func (s poolSpace) allowed() int { return min(s.bySize, s.byDevice) }
+
+func (s poolSpace) garbageToCompact(room bool) float64 {
+	switch {
+	case room:
+		return garbageWithRoom
+	case !s.full:
+		return garbageWhileFitting
+	}
+	return garbageWhenFull
+}
 
 func (n *Node) measureSpace() poolSpace {
 	c, size := &n.cleaner, n.opt.SegmentBytes
@@ -116,11 +133,13 @@ func (n *Node) measureSpace() poolSpace {
 		n.markFull()
 	}
 	s.bySize, s.byDevice = int((n.opt.DiskBytes-lines)/size), s.files
+	s.freeSlots = int(n.disk.FreeBytes() / size)
 	if free, err := n.opt.FS.Free(n.opt.JournalDir); err == nil {
 		s.byDevice = int((min(free-poolKeepsFree, n.opt.DiskBytes) + int64(s.files)*size) / size)
 	}
 	head, _ := n.opt.Journal.Head()
 	s.full = head < c.fullUntil
+	s.inLines = !s.full && lines-n.disk.FreeBytes() > n.opt.DiskBytes/3*2
 	wraps := head > 2 && n.opt.Journal.Expiring() > 0 // a new journal has only two slots at first
 	if wraps && time.Since(c.failedAt) >= failurePause {
 		s.wantedSpares = min(max(s.allowed()/16, minSpares), maxSpares)
@@ -142,6 +161,7 @@ func (n *Node) cleanStep() bool {
 	}
 	adopting := space.allowed() >= minFiles && time.Since(c.failedAt) >= failurePause
 	c.adopting.Store(adopting)
+	c.inLines.Store(space.inLines)
 	n.pool.SetAdopting(adopting)
 
 	segments := n.pool.Segments()
@@ -210,7 +230,6 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 	if len(files) > 0 {
 		emptiest = slices.MaxFunc(files, func(a, b pool.Segment) int { return cmp.Compare(a.Garbage, b.Garbage) })
 	}
-	compacts := func(garbage float64) bool { return emptiest.Garbage >= garbage && n.cleaner.adopting.Load() }
 	var err error
 	switch empty := emptiest.InFile && emptiest.Bytes == 0; {
 	case empty && excess:
@@ -219,7 +238,7 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 		err = n.pool.Recycle(emptiest.ID)
 	case excess && space.spares > space.wantedSpares/2:
 		n.pool.DeleteSpare()
-	case compacts(garbageWithRoom), compacts(garbageWhenFull) && !room:
+	case emptiest.Garbage >= space.garbageToCompact(room) && n.cleaner.adopting.Load():
 		err = n.pool.Compact(emptiest.ID)
 	case room:
 		err = n.pool.Grow(n.ctx.Done())
@@ -227,42 +246,20 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 		return false
 	case allowed == 0:
 		return n.moveSegment(files[0].ID, true, nil)
-	case n.takeFromLines(space, allowed+1):
-	case compacts(garbageToFit) && !space.full:
-		err = n.pool.Compact(emptiest.ID)
-	case !space.full && n.mergeWithLines(files):
+	case space.freeSlots >= slackFiles && n.takeFromLines(space, allowed+1):
 	default:
-		n.markFull()
-		return n.moveSegment(files[0].ID, true, (*Tier).survivors)
+		if plan := n.chooseReclaim(space, emptiest, files); plan != nil {
+			err = n.reclaim(plan)
+		} else if !n.takeFromLines(space, allowed+1) {
+			n.markFull()
+			return n.moveSegment(files[0].ID, true, (*Tier).survivors)
+		}
 	}
 	if err != nil && n.ctx.Err() == nil {
 		n.opt.Logger.Warn("read cache: cannot write a segment; data is copied out of the journal instead", "err", err)
 		n.cleaner.failedAt = time.Now()
 	}
 	return true
-}
-
-// mergeWithLines moves one file to the disk if that frees space, because many of its lines have a slot already.
-func (n *Node) mergeWithLines(files []pool.Segment) bool {
-	next := max(0, slices.IndexFunc(files, func(s pool.Segment) bool { return s.ID == n.cleaner.merged }))
-	for i := range files {
-		s, needed := files[(next+i)%len(files)], int64(0)
-		for _, id := range n.pool.Volumes(s.ID) {
-			disk, unseen := n.disk.Volume(id), uint64(0)
-			for _, x := range byLine(n.pool.Extents(id, s.ID)) {
-				if x.Start >= unseen && !disk.HasLine(x.Start) {
-					needed += lineBytes
-				}
-				unseen = x.Start - x.Start%readcache.LineSectors + readcache.LineSectors
-			}
-		}
-		freed := max(s.Bytes, n.opt.SegmentBytes/4*3) // headers and an unused end are no reason to copy
-		if float64(needed) <= (1-garbageToFit)*float64(freed) && n.moveSegment(s.ID, false, nil) {
-			n.cleaner.merged = files[(next+i+1)%len(files)].ID
-			return true
-		}
-	}
-	return false
 }
 
 // fitMemory takes one step to shrink the pool's index, if it is too large.

@@ -10,9 +10,9 @@ import (
 const maxCleanerWait = 10 * time.Second
 
 // overdue returns nil unless the journal's next segment could overwrite cached data. The channel is
-// closed when the cleaner has ended a step, or has met a stalled disk. forSpare says that the journal
-// lacks a spare, which depends on its own disk.
-func (n *Node) overdue() (step <-chan struct{}, forSpare bool) {
+// closed when the cleaner has ended a step, or has met a stalled disk. ownDisk says that the step
+// depends only on the journal's disk, and keeps data that would otherwise be downloaded.
+func (n *Node) overdue() (step <-chan struct{}, ownDisk bool) {
 	switch s := n.cleaner.step.Load(); {
 	case s == nil:
 	case n.cleaner.adopting.Load():
@@ -20,7 +20,7 @@ func (n *Node) overdue() (step <-chan struct{}, forSpare bool) {
 			return s.done, true
 		}
 	case s.due != 0 && s.due <= n.opt.Journal.NextReused():
-		return s.done, false
+		return s.done, n.cleaner.inLines.Load()
 	}
 	return nil, false
 }
@@ -45,25 +45,25 @@ func (n *Node) AwaitCleaner(ctx context.Context) {
 // awaitedMove returns the step of the cleaner that the volume's writes must not overtake, or nil. A heavy
 // writer waits for the journal's own disk. Otherwise, data that the journal overwrites is fetched again,
 // which needs a working bucket.
-func (t *Tier) awaitedMove() <-chan struct{} {
-	step, forSpare := t.node.overdue()
+func (t *Tier) awaitedMove(bytes int64) <-chan struct{} {
+	step, ownDisk := t.node.overdue()
 	if step == nil {
 		return nil
 	}
 	dirtyBytes, lagging := t.host.Pending()
-	if heavy := forSpare && dirtyBytes > t.node.opt.SegmentBytes/8; heavy || lagging {
+	if heavy := ownDisk && dirtyBytes > t.node.opt.SegmentBytes/8; lagging || heavy && t.node.cleaner.advance.Add(-bytes) < 0 {
 		return step
 	}
 	return nil
 }
 
-// DelaysWrites reports whether AwaitMoves would wait.
-func (t *Tier) DelaysWrites() bool { return t.awaitedMove() != nil }
+// DelaysWrites reports whether AwaitMoves would delay a write of that size.
+func (t *Tier) DelaysWrites(bytes int64) bool { return t.awaitedMove(bytes) != nil }
 
 // AwaitMoves delays a write for the cleaner, for at most limit. It fails only if ctx ends.
-func (t *Tier) AwaitMoves(ctx context.Context, limit time.Duration) error {
+func (t *Tier) AwaitMoves(ctx context.Context, bytes int64, limit time.Duration) error {
 	var timeout <-chan time.Time
-	for done := t.awaitedMove(); done != nil; done = t.awaitedMove() {
+	for done := t.awaitedMove(bytes); done != nil; done = t.awaitedMove(bytes) {
 		if timeout == nil {
 			timeout = time.After(limit)
 		}

@@ -16,12 +16,14 @@ func (t *Tier) HotBytes() int64 {
 
 // rereadBytes returns the space of the volume's hot and warm data, including what a clone shares.
 func (t *Tier) rereadBytes() int64 {
-	n := t.disk.HotBytes() + t.node.pool.HotBytes(t.env.ID)
+	n := t.ownHotBytes()
 	if shared := t.sharedDisk(); shared != t.disk {
 		n += shared.HotBytes()
 	}
 	return n
 }
+
+func (t *Tier) ownHotBytes() int64 { return t.disk.HotBytes() + t.node.pool.HotBytes(t.env.ID) }
 
 // SetOwned ranks the volume's cached data: that of a replica is evicted before any hot data of owned
 // volumes. Inherited data keeps its rank, because an owned clone may share it.
@@ -29,20 +31,23 @@ func (t *Tier) SetOwned(owned bool) {
 	switch wasOwned := !t.demoted.Swap(!owned); {
 	case owned && !wasOwned:
 		t.disk.Promote()
+		t.node.pool.Promote(t.env.ID)
 	case !owned && wasOwned:
 		t.disk.Demote()
+		t.node.pool.Demote(t.env.ID)
 	}
 }
 
 // ExpireWarm gives up the warm lines that no pass has named since the last call, if room for warming
 // is short. It reports whether there were any.
 func (t *Tier) ExpireWarm() bool {
-	before := t.disk.HotBytes()
+	before := t.ownHotBytes()
 	if before == 0 || t.node.warmRoom() >= warmBytes {
 		return false
 	}
 	t.disk.Sweep()
-	return t.disk.HotBytes() < before
+	t.node.pool.Sweep(t.env.ID)
+	return t.ownHotBytes() < before
 }
 
 // The hot lines in the pool follow those on the disk, whose cursors are all below poolCursor.

@@ -47,6 +47,7 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	}
 	earned := t.hits.Load() * copiesPerHit
 	k.spent = max(k.spent, earned-t.env.Size.Load())
+	inPlace := t.node.cleaner.inLines.Load() && t.node.disk.HasRoom()
 	var dirty []extent.Extent
 	var y fair.Yielder
 	for i, x := range list {
@@ -58,7 +59,7 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 		if hot {
 			k.spent += int64(x.Sectors) * work.SectorBytes
 		}
-		if hot || x.Kind != extent.Data {
+		if hot || x.Kind != extent.Data || inPlace && t.patchesLines(&x) {
 			index.Remove(t.env.ID, x)
 			rest = append(rest, x)
 			continue
@@ -78,6 +79,13 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	}
 	t.Refill() // the volume may have been pinned meanwhile
 	return rest
+}
+
+// patchesLines reports whether x is a short write to parts of cached lines. It would free no slot, so in a
+// small pool the cleaner would soon read it back for the same copy.
+func (t *Tier) patchesLines(x *extent.Extent) bool {
+	partial := (x.Start|x.End())%readcache.LineSectors != 0
+	return partial && x.Sectors <= 4*readcache.LineSectors && t.disk.HasLine(x.Start) && t.disk.HasLine(x.End()-1)
 }
 
 // forgetEarlierUpload removes an overwritten part of a write from the index. An earlier epoch may have

@@ -13,8 +13,8 @@ import (
 	"github.com/isergate/isergate/cache/readcache"
 )
 
-// Data moves from the pool to the disk when the cleaner expires its segment, or it is prefetched or warmed.
-// A read moves nothing: the index remembers it until then.
+// Data moves from the pool to the disk when the cleaner expires its segment, or it is prefetched.
+// Reads and warming move nothing: the index remembers them until then.
 
 const (
 	moveBytes    = 2 << 20 // in one step

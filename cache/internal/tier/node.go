@@ -145,7 +145,9 @@ func (n *Node) spawn(f func()) bool {
 func (n *Node) Usage() readcache.DiskUsage {
 	usage := n.disk.Usage()
 	usage.Used = min(usage.Used+n.pool.FileBytes(), usage.Capacity)
-	usage.Hot = min(usage.Hot+n.pool.AllHotBytes(), usage.Capacity)
+	warm := n.pool.AllWarmBytes()
+	usage.Hot = min(usage.Hot+max(n.pool.AllHotBytes()-warm, 0), usage.Capacity)
+	usage.Warm = min(usage.Warm+warm, usage.Capacity-usage.Hot)
 	return usage
 }
 

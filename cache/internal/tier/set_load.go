@@ -74,19 +74,18 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	section, pri, room := p.section(), listed, p.onceRoom
 	lines, rest := p.left[section].Cut(stepLines)
 	if section == hotLines {
-		pri, room = t.rankHot(lines)
+		pri, room = t.rankHot(ctx, lines)
 	} else if p.repeated {
-		t.rankHot(lines)
+		t.rankHot(ctx, lines)
 		pri = repeated
 	}
 	if room <= 0 && t.env.Replicated { // partly cached lines are about to be evicted
 		budget = 0
 	}
-	plan, err := t.planLines(ctx, lines, pri == warming, room, budget)
+	plan, err := t.planLines(ctx, lines, room, budget)
 	if err != nil {
 		return 0, err
 	}
-	t.move(ctx, plan.pooled, readcache.Warmed)
 	req := t.load(ctx, plan.missing, pri)
 	if err = req.wait(ctx); errors.Is(err, errNotCached) { // a retry would download it all again
 		*p = setPass{}
@@ -105,7 +104,7 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 
 // rankHot gives the cached lines of a list their rank, and returns the priority and the room for the
 // others. An owner's hot lines displace warm ones. A replica's displace neither kind.
-func (t *Tier) rankHot(lines []uint32) (priority, int64) {
+func (t *Tier) rankHot(ctx context.Context, lines []uint32) (priority, int64) {
 	owned, rank := t.env.Serving() == nil, (*readcache.DiskVolume).KeepWarm
 	if owned {
 		rank = (*readcache.DiskVolume).Protect
@@ -115,27 +114,47 @@ func (t *Tier) rankHot(lines []uint32) (priority, int64) {
 			rank(disk, uint64(line)*readcache.LineSectors, readcache.LineSectors)
 		}
 	}
+	t.rankPooled(ctx, lines, owned)
 	if owned {
 		return bulk, t.node.disk.PinLimit() - t.node.Usage().Hot
 	}
 	return warming, t.node.warmRoom()
 }
 
-// linePlan says how to get lines onto the disk.
-type linePlan struct {
-	missing, pooled []extent.Extent
-	space           int64 // bytes of new slots
-	partial         bool  // lines were left out
+// rankPooled marks lines where the pool has them. Only those that its index cannot remember move to the disk.
+func (t *Tier) rankPooled(ctx context.Context, lines []uint32, owned bool) {
+	var unmarked []extent.Extent
+	for _, line := range lines {
+		if start := uint64(line) * readcache.LineSectors; !t.disk.HasLine(start) && !t.node.pool.Mark(t.env.ID, line, owned) {
+			unmarked = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, unmarked)
+		}
+	}
+	if owned {
+		t.move(ctx, unmarked, readcache.Prefetched)
+	} else if t.node.warmRoom() >= bytesIn(unmarked) {
+		t.move(ctx, unmarked, readcache.Warmed)
+	}
 }
 
-// planLines looks up the lines that the disk lacks, as far as room and budget allow.
-func (t *Tier) planLines(ctx context.Context, lines []uint32, fromPool bool, room, budget int64) (plan linePlan, _ error) {
+// linePlan says how to get lines onto the disk.
+type linePlan struct {
+	missing []extent.Extent
+	space   int64 // bytes of new slots
+	partial bool  // lines were left out
+}
+
+// planLines looks up the lines that the cache lacks, as far as room and budget allow.
+func (t *Tier) planLines(ctx context.Context, lines []uint32, room, budget int64) (plan linePlan, _ error) {
 	timeout := work.Timeout{Parent: ctx, Limit: t.env.CommandWait}
 	defer timeout.Stop()
 	size, shared := uint64(t.env.Size.Load())/work.SectorBytes, t.sharedDisk()
+	var pooled []extent.Extent
 	for _, line := range lines {
 		start := uint64(line) * readcache.LineSectors
 		if start >= size || t.disk.Contains(start, readcache.LineSectors) {
+			continue
+		}
+		if pooled = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, pooled[:0]); bytesIn(pooled) == lineBytes {
 			continue
 		}
 		space := plan.space
@@ -153,11 +172,7 @@ func (t *Tier) planLines(ctx context.Context, lines []uint32, fromPool bool, roo
 		}); err != nil {
 			return plan, err
 		}
-		pooled := len(plan.pooled)
-		if fromPool {
-			plan.pooled = t.node.pool.Lookup(t.env.ID, start, readcache.LineSectors, plan.pooled)
-		}
-		if parts := t.uncached(list); len(parts) > 0 || len(plan.pooled) > pooled {
+		if parts := t.uncached(list); len(parts) > 0 {
 			plan.missing, plan.space, budget = append(plan.missing, parts...), space, budget-bytesIn(parts)
 		}
 	}
