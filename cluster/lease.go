@@ -63,7 +63,8 @@ func (m *Member) keepLease() {
 		if err == nil {
 			recordHolder()
 		}
-		next := m.commitPace().Lease(m.opt.Lease)/4 - time.Since(began)
+		// If the pace has risen during the renewal, the lease is shorter than the pace suggests.
+		next := min(m.Lease().Length, m.commitPace().Lease(m.opt.Lease))/4 - time.Since(began)
 		if err != nil && m.life.Err() == nil {
 			m.opt.Logger.Debug("the lease was not renewed", "err", err)
 			next = m.opt.Heartbeat / 4
