@@ -18,7 +18,7 @@ func (s *site) place(ctx context.Context) error {
 		if err := s.nodes[0].replicated(ctx, s.copies); err != nil {
 			return false, err
 		}
-		last = forEach(ctx, len(volumes), len(volumes), func(ctx context.Context, i int) error {
+		last = forEach(ctx, len(volumes), 8, func(ctx context.Context, i int) error {
 			g := s.nodes[volumes[i].node]
 			return g.client.MoveVolume(ctx, volumeName(volumes[i].lun), api.MoveVolume{Node: g.name, TimeoutSeconds: stopPatience.Seconds()})
 		})

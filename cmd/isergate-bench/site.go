@@ -163,17 +163,14 @@ func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error)
 			return err
 		}
 	}
-	create := func(ctx context.Context, v volume) error {
-		_, err := s.nodes[v.node].client.CreateVolume(ctx, api.CreateVolume{Name: volumeName(v.lun), SizeBytes: v.size, Ack: ack, Flush: ack, Target: targetName, LUN: &v.lun})
-		return err
+	for _, v := range s.volumes() {
+		request := api.CreateVolume{Name: volumeName(v.lun), SizeBytes: v.size, Ack: ack, Flush: ack, Target: targetName, LUN: &v.lun}
+		if _, err := s.nodes[v.node].client.CreateVolume(ctx, request); err != nil {
+			return fmt.Errorf("create volume %s: %w", request.Name, err)
+		}
 	}
-	volumes := s.volumes()
-	if err := create(ctx, volumes[0]); err != nil { // this also creates the target
-		return err
-	}
-	err = forEach(ctx, len(volumes)-1, len(volumes), func(ctx context.Context, i int) error { return create(ctx, volumes[i+1]) })
-	if err != nil || s.copies == 1 {
-		return err
+	if s.copies == 1 {
+		return nil
 	}
 	return s.place(ctx)
 }
