@@ -171,6 +171,21 @@ func TestCompactionReadsTheJournal(t *testing.T) {
 	})
 }
 
+func TestRelocationDownloadsNoOverwrittenData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newKeepRig(t, 1<<20)
+		r.upload(0, 128<<10)
+		list, err := r.v.tier.LookupClean(0, 256)
+		succeed(t, err)
+		r.upload(0, 64<<10)
+		_, pieces, err := r.v.tier.PeekMapped(t.Context(), list, make([]byte, 128<<10), true, nil)
+		succeed(t, err)
+		if gets := r.bucket.gets.Load(); gets != 0 || pieces[0].Found || !pieces[1].Found {
+			t.Errorf("%d GETs; found the old data: %t, and the live data: %t", gets, pieces[0].Found, pieces[1].Found)
+		}
+	})
+}
+
 func TestReadsPayForCopiesToHotLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newKeepRig(t, 1<<20)

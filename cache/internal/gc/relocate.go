@@ -279,18 +279,14 @@ func (r *relocator) read(ctx context.Context, list []extent.Extent) (*destage.Re
 		size += home.PayloadOf(&list[i])
 	}
 	data := make([]byte, size)
-	peek := r.c.tier.Peek
-	if !r.c.tariff().free() {
-		peek = r.c.tier.PeekExactly
-	}
-	parts, pieces, err := peek(ctx, list, data, func(p volumelog.Position) { r.c.archived.Store(p, time.Now()) })
+	parts, pieces, err := r.c.tier.PeekMapped(ctx, list, data, !r.c.tariff().free(), func(p volumelog.Position) { r.c.archived.Store(p, time.Now()) })
 	if err != nil {
 		return nil, err
 	}
 	object := &destage.Relocation{Data: data[:0]}
 	suspects := map[volumelog.Position]bool{}
 	for i, x := range parts {
-		if !pieces[i].Found && r.c.home.HasMoved(&x) { // a cycle may have deleted its object
+		if !pieces[i].Found && r.c.home.HasMoved(&x) { // it was overwritten, and a cycle may have deleted its object
 			continue
 		}
 		if !pieces[i].Found && r.c.isArchived(home.ObjectOf(&x)) {

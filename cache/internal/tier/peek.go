@@ -23,17 +23,30 @@ const peekReads = 4
 // the extents in parts, with a piece for each, which is not Found if its object is unreadable.
 // archived is called for the objects that are archived, concurrently.
 func (t *Tier) Peek(ctx context.Context, list []extent.Extent, data []byte, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
-	return t.peek(ctx, list, data, maxFetchFrames, archived)
+	return t.peek(ctx, list, data, maxFetchFrames, nil, archived)
 }
 
 // PeekExactly is Peek that downloads no frame in vain. Where downloads have a price, one frame costs
 // more than ten GETs.
 func (t *Tier) PeekExactly(ctx context.Context, list []extent.Extent, data []byte, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
-	return t.peek(ctx, list, data, 0, archived)
+	return t.peek(ctx, list, data, 0, nil, archived)
 }
 
-// peek lets a GET span up to gap unwanted frames in a row.
-func (t *Tier) peek(ctx context.Context, list []extent.Extent, data []byte, gap int, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
+// PeekMapped is Peek or PeekExactly for a relocation. It downloads no part that has been overwritten since
+// it was looked up, which is why the cache has dropped it. Its piece is not Found.
+func (t *Tier) PeekMapped(ctx context.Context, list []extent.Extent, data []byte, exactly bool, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
+	gap := maxFetchFrames
+	if exactly {
+		gap = 0
+	}
+	return t.peek(ctx, list, data, gap, func(x *extent.Extent) bool {
+		now, err := t.home.LookupLocal(x.Start, x.Sectors, nil)
+		return err == nil && !slices.ContainsFunc(now, func(y extent.Extent) bool { return home.ObjectOf(&y) == home.ObjectOf(x) })
+	}, archived)
+}
+
+// peek lets a GET span up to gap unwanted frames in a row. obsolete may be nil.
+func (t *Tier) peek(ctx context.Context, list []extent.Extent, data []byte, gap int, obsolete func(*extent.Extent) bool, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
 	var parts []extent.Extent
 	for _, x := range list {
 		if x.Kind == extent.Same {
@@ -53,7 +66,7 @@ func (t *Tier) peek(ctx context.Context, list []extent.Extent, data []byte, gap 
 	t.readLocal(ctx, payloads, pieces, peeking)
 	var wants []want
 	for i := range pieces {
-		if !pieces[i].Found {
+		if !pieces[i].Found && (obsolete == nil || !obsolete(&parts[i])) {
 			wants = append(wants, want{part: parts[i], into: &pieces[i]})
 		}
 	}
