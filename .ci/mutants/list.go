@@ -108,7 +108,7 @@ var mutants = []mutant{
 	{
 		name: "a batch of the journal is not synced",
 		file: "cache/journal/commit.go",
-		from: "took, err = j.timed(s.writer().SyncData)",
+		from: "took, err = j.timed(s.out.SyncData)",
 		to:   "took, err = j.timed(func() error { return nil })",
 		test: powerCut,
 	},
