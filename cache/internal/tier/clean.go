@@ -248,9 +248,12 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 		return n.moveSegment(files[0].ID, true, nil)
 	case space.freeSlots >= slackFiles && n.takeFromLines(space, allowed+1):
 	default:
-		if plan := n.chooseReclaim(space, emptiest, files); plan != nil {
+		switch plan := n.chooseReclaim(space, emptiest, files); {
+		case plan != nil && n.cleaner.adopting.Load():
 			err = n.reclaim(plan)
-		} else if !n.takeFromLines(space, allowed+1) {
+		case plan != nil:
+			return n.moveSegment(plan.file.ID, true, nil)
+		case !n.takeFromLines(space, allowed+1):
 			n.markFull()
 			return n.moveSegment(files[0].ID, true, (*Tier).survivors)
 		}

@@ -123,10 +123,6 @@ func (n *Node) chooseReclaim(space poolSpace, emptiest pool.Segment, files []poo
 
 // reclaim carries out a plan. A spare may take many of them, so each lets writers use a part of its gain.
 func (n *Node) reclaim(p *reclaimPlan) error {
-	if !n.cleaner.adopting.Load() {
-		n.moveSegment(p.file.ID, true, nil)
-		return nil
-	}
 	defer n.cleaner.advance.Store(int64(p.gain / 4 * float64(n.opt.SegmentBytes)))
 	for t, list := range p.moves {
 		if t.move(t.env.Ctx, list, readcache.Written); t.env.Ctx.Err() != nil {
