@@ -48,7 +48,7 @@ func TestCopyingIsBounded(t *testing.T) {
 	}{
 		{64, 64, 90, 2.5}, {256, 256, 90, 2.5}, {64, 4, 90, 2.5}, {256, 4, 90, 2.5},
 		{64, 64, 50, 2.5}, {64, 64, 75, 2.5}, {64, 64, 95, 3}, {16, 16, 90, 2.5},
-		{8, 8, 75, 4.5}, {8, 8, 82, 5.5}, {8, 8, 90, 2.5}, {4, 4, 90, 2.5}, {64, 64, 150, 3}, {4, 4, 150, 3},
+		{8, 8, 65, 3.5}, {8, 8, 75, 2.5}, {8, 8, 90, 2.5}, {4, 4, 90, 2.5}, {4, 4, 95, 2.5}, {64, 64, 150, 3}, {4, 4, 150, 3},
 	} {
 		t.Run(fmt.Sprintf("%dKiB/align=%d/fill=%d", c.kib, c.align, c.percent), func(t *testing.T) {
 			if testtier.SlowUnderRace(t); i > 0 {
@@ -57,12 +57,11 @@ func TestCopyingIsBounded(t *testing.T) {
 			size := cacheBytes * c.percent / 100 &^ (256<<10 - 1)
 			withPool(t, size, func(o *Options) { o.ReadCacheBytes = cacheBytes }, func(t *testing.T, r *poolRig) {
 				r.upload(0, size)
-				var laps []float64
-				for range testtier.System.Pick(2, 3) {
-					laps = append(laps, r.overwrite(size, c.kib<<10, c.align<<10))
-				}
-				if t.Logf("the disk moved %.2f bytes per byte", laps); laps[len(laps)-1] > c.most {
-					t.Errorf("want at most %.1f in the last lap", c.most)
+				amount := size * int64(testtier.System.Pick(3, 6)) / 2
+				first := r.overwrite(amount, c.kib<<10, c.align<<10)
+				steady := r.overwrite(amount, c.kib<<10, c.align<<10)
+				if t.Logf("the disk moved %.2f bytes per byte at first, and then %.2f", first, steady); steady > c.most {
+					t.Errorf("want at most %.1f", c.most)
 				}
 				if r.read(0, size); c.percent < 100 && r.bucket.gets.Load() > 0 {
 					t.Errorf("%d GETs for data that fits", r.bucket.gets.Load())

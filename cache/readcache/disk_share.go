@@ -38,6 +38,18 @@ func (d *Disk) FreeBytes() int64 {
 	return int64(d.index.lists[listFree].n) * slotBytes
 }
 
+// ResidentBytes returns the sum of all volumes' ResidentBytes.
+func (d *Disk) ResidentBytes() (n int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, v := range d.index.volumes {
+		if v != nil {
+			n += (v.blocks + v.packed.Load()) * blockBytes
+		}
+	}
+	return n
+}
+
 // limitLocked returns the number of slots to which the file may grow.
 func (d *Disk) limitLocked() uint32 {
 	lists := &d.index.lists

@@ -17,14 +17,13 @@ const lockedExtents = 256
 
 // segment is what the index knows of one segment's content.
 type segment struct {
-	seals    []uint32                // by block: its checksum XOR its identity; nil if they are on the disk
-	lines    map[uuid.UUID][]lineRun // that may have extents here
-	runs     int64                   // in lines
-	extents  int64
-	sectors  uint64 // that are live
-	blocks   int64  // that the extents touch; a shared one counts for each
-	replaced uint64 // sectors that are no longer live
-	round    uint64 // it depends on no earlier file of the log
+	seals   []uint32                // by block: its checksum XOR its identity; nil if they are on the disk
+	lines   map[uuid.UUID][]lineRun // that may have extents here
+	runs    int64                   // in lines
+	extents int64
+	sectors uint64 // that are live
+	blocks  int64  // that the extents touch; a shared one counts for each
+	round   uint64 // it depends on no earlier file of the log
 
 	reads atomic.Int64 // of hosts; see loadIfPaid
 }
@@ -52,7 +51,6 @@ func (s *segment) join(x extent.Extent, at uint64) {
 // cut counts the removal of the sectors [from, to) of x.
 func (s *segment) cut(x extent.Extent, from, to uint64) {
 	s.extents, s.sectors, s.blocks = s.extents-1, s.sectors-(to-from), s.blocks-blockCount(x)
-	s.replaced += to - from
 	for _, rest := range [...]extent.Extent{x.Part(x.Start, from-x.Start), x.Part(to, x.End()-to)} {
 		if rest.Sectors > 0 {
 			s.extents, s.blocks = s.extents+1, s.blocks+blockCount(rest)
@@ -76,14 +74,13 @@ func appendRun(runs []lineRun, r lineRun) []lineRun {
 
 // Segment describes a segment of the journal that the index knows, or a file that is no spare.
 type Segment struct {
-	ID       uint64
-	InFile   bool
-	Lost     bool    // the journal has overwritten it
-	Due      bool    // it is lost, or will be soon
-	Bytes    int64   // that are live
-	Replaced int64   // bytes that were live
-	Garbage  float64 // the share of a file that compaction would free
-	Memory   int64   // bytes of the index
+	ID      uint64
+	InFile  bool
+	Lost    bool    // the journal has overwritten it
+	Due     bool    // it is lost, or will be soon
+	Bytes   int64   // that are live
+	Garbage float64 // the share of a file that compaction would free
+	Memory  int64   // bytes of the index
 }
 
 // Segments lists all segments, oldest first.
@@ -93,7 +90,6 @@ func (ix *Index) Segments() []Segment {
 	list := make([]Segment, 0, len(ix.segments))
 	for id, s := range ix.segments {
 		x := Segment{ID: id, Lost: !ix.holdsLocked(id), Bytes: int64(s.sectors) * extent.SectorSize, Memory: s.memory()}
-		x.Replaced = int64(s.replaced) * extent.SectorSize
 		switch _, x.InFile = ix.files[id]; {
 		case !x.InFile:
 			x.Due = x.Lost || id <= ix.floor

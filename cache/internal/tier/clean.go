@@ -102,9 +102,10 @@ func (n *Node) cleanLoop() {
 type poolSpace struct {
 	files, spares int
 	wantedSpares  int
-	bySize        int // what cache.read_cache leaves beside the lines
-	byDevice      int // what the file system has room for
-	freeSlots     int // what the lines have and do not use
+	bySize        int   // what cache.read_cache leaves beside the lines
+	byDevice      int   // what the file system has room for
+	freeSlots     int   // what the lines have and do not use
+	pooled        int64 // live bytes, including those in the journal
 	full          bool
 	inLines       bool // the data fits, but its lines leave the pool little room
 }
@@ -168,7 +169,7 @@ func (n *Node) cleanStep() bool {
 	var files []pool.Segment
 	needed := space.wantedSpares
 	for _, s := range segments {
-		if s.InFile {
+		if space.pooled += s.Bytes; s.InFile {
 			files = append(files, s)
 			needed += int(min(s.Bytes, 1))
 		}

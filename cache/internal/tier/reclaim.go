@@ -15,8 +15,8 @@ import (
 const (
 	// A line gets a slot only if the pool has denseBytes of it.
 	denseBytes = lineBytes / 16 * 15
-	// The share of a file that reclaiming must free, if most of its data is compacted or moves to lines.
-	gainToCompact, gainToMove = 0.1, 0.05
+	// The share of a file that reclaiming must free, by compaction alone or with moves to lines.
+	gainToCompact, gainToMove = 0.1, 0.04
 	// Data of small writes is compacted while a file has this share of garbage.
 	garbageOfSmallWrites = 1.0 / 3
 )
@@ -92,28 +92,32 @@ func (n *Node) addLines(p *reclaimPlan) {
 	}
 }
 
-// isWorthwhile asks less of moves to lines, which happen once.
-func (p *reclaimPlan) isWorthwhile() bool {
-	moves := p.compacted <= p.file.Bytes/2 && p.file.Replaced > 0 // an unused end is no reason to move
-	return p.gain >= gainToCompact || moves && p.gain >= gainToMove
+// isWorthwhile asks less of moves to lines, which happen once, if they can make all data fit.
+func (p *reclaimPlan) isWorthwhile(fits bool) bool {
+	moves := p.compacted <= p.file.Bytes/8*7
+	return p.gain >= gainToCompact || fits && moves && p.gain >= gainToMove
 }
 
-// chooseReclaim returns a plan for the emptiest file, or else for any whose lines have enough slots
-// already. It returns nil if none is worth its copies, as in a cache that evicts anyway.
+// chooseReclaim returns a plan for the emptiest file, or else for any other.
+// It returns nil if none is worth its copies, as in a cache that evicts anyway.
 func (n *Node) chooseReclaim(space poolSpace, emptiest pool.Segment, files []pool.Segment) *reclaimPlan {
 	if space.full {
 		return nil
 	}
-	p := n.planReclaim(emptiest)
-	if n.cleaner.adopting.Load() && p.wantsLines() {
-		n.addLines(p)
+	fits := space.pooled+n.disk.ResidentBytes() <= n.opt.DiskBytes/20*19
+	plan := func(file pool.Segment) *reclaimPlan {
+		p := n.planReclaim(file)
+		if n.cleaner.adopting.Load() && p.wantsLines() {
+			n.addLines(p)
+		}
+		return p
 	}
-	if p.isWorthwhile() {
+	if p := plan(emptiest); p.isWorthwhile(fits) {
 		return p
 	}
 	next := max(0, slices.IndexFunc(files, func(s pool.Segment) bool { return s.ID == n.cleaner.searched }))
 	for i := range files {
-		if p = n.planReclaim(files[(next+i)%len(files)]); p.isWorthwhile() {
+		if p := plan(files[(next+i)%len(files)]); p.isWorthwhile(fits) {
 			n.cleaner.searched = files[(next+i+1)%len(files)].ID
 			return p
 		}
