@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/internal/meter"
@@ -272,6 +273,11 @@ func (e *Engine) Forget(ctx context.Context, id [16]byte, bucket objectstore.Buc
 	e.mu.Unlock()
 	if v != nil {
 		e.destage.Forget(v.destage)
+		var others []*tier.Tier
+		for _, other := range e.all() {
+			others = append(others, other.tier)
+		}
+		v.tier.LeaveImage(others)
 	}
 	e.tier.Forget(ctx, id)
 	e.space.wake()

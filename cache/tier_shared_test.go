@@ -278,3 +278,22 @@ func TestCloneResumesReadAhead(t *testing.T) {
 		}
 	})
 }
+
+func TestDeletedClonesLeaveNoHotData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTierRig(t, 1<<20, withFormat3(nil))
+		r.fill(0)
+		first := r.cloneRig(3)
+		second, err := r.v.Clone(t.Context(), "s", r.config(4, 1<<20))
+		succeed(t, err)
+		for range 3 {
+			first.wantLocal("a clone")
+		}
+		for i, clone := range []*Volume{first.v, second} {
+			succeed(t, r.e.Forget(t.Context(), clone.id, nil, false))
+			if hot := r.e.tier.Usage().Hot; (hot > 0) != (i == 0) {
+				t.Errorf("after deleting %d of 2 clones, %d bytes are hot", i+1, hot)
+			}
+		}
+	})
+}

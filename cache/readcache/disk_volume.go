@@ -131,6 +131,11 @@ func (v *DiskVolume) Drop() {
 	raise(v.d.wake)
 }
 
+// Abandon ranks the volume's lines like Speculated ones, so they are evicted first unless they are read again.
+func (v *DiskVolume) Abandon() {
+	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.move(s, listSpeculative) })
+}
+
 // Protect makes the cached lines among n sectors from start on part of the hot set.
 func (v *DiskVolume) Protect(start, n uint64) {
 	v.eachLine(start, start+n, func(s uint32, _ *entry) { v.d.index.protect(s) })

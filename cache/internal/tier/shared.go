@@ -2,6 +2,7 @@ package tier
 
 import (
 	"context"
+	"slices"
 
 	"github.com/google/uuid"
 	"github.com/zeebo/xxh3"
@@ -47,6 +48,15 @@ func (t *Tier) image() *sharedImage {
 		return &(*images)[len(*images)-1]
 	}
 	return nil
+}
+
+// LeaveImage is called for a deleted clone. Its inherited data stays for the next clone, but displaces
+// nothing, unless one of the other volumes shares it.
+func (t *Tier) LeaveImage(others []*Tier) {
+	s := t.image()
+	if s != nil && !slices.ContainsFunc(others, func(o *Tier) bool { return o.image() != nil && o.image().disk == s.disk }) {
+		s.disk.Abandon()
+	}
 }
 
 // holds reports whether x is inherited. It goes by LSN, so that a flattened clone stays warm.
