@@ -156,7 +156,7 @@ func (m *Member) renewLease() error {
 	m.prolongLocked(l)
 	if l.Length >= 2*m.opt.Lease {
 		m.slowLog.Do(func() {
-			m.opt.Logger.Warn("disk syncs are slow, so leases and failovers take longer", "sync", time.Duration(m.commitPace()).Round(time.Millisecond), "lease", l.Length.Round(time.Second))
+			m.opt.Logger.Warn("disk syncs are slow, so leases and failovers take longer", "sync", (l.Length / leaseSyncs).Round(time.Millisecond), "lease", l.Length.Round(time.Second))
 		})
 	}
 	return nil

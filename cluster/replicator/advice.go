@@ -2,6 +2,7 @@ package replicator
 
 import (
 	"bytes"
+	"errors"
 	"maps"
 	"slices"
 
@@ -51,7 +52,7 @@ func (r *Replicator) disconnectSilent() (silent []uuid.UUID, changed <-chan stru
 	defer r.mu.RUnlock()
 	for c := range r.conns {
 		if slices.Contains(silent, c.peer) {
-			c.end(errSilent)
+			c.end(errors.New("replicator: the peer is silent"))
 		}
 	}
 	return silent, changed
