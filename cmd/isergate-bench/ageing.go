@@ -20,6 +20,8 @@ const (
 
 	// Each step of ageing overwrites an eighth of the data volume.
 	minAgeingSteps, maxAgeingSteps = 4, 32
+	// A cache that was filled in order needs so many steps to reach its steady state.
+	settlingSteps = 12
 )
 
 // canAge reports whether the data is large enough to leave the journal.
@@ -46,7 +48,8 @@ func (s *site) age(ctx context.Context) error {
 			return err
 		}
 		evidence, missing := compacting(before, after, amount)
-		if missing == nil && step >= minAgeingSteps {
+		s.ageingSteps++
+		if settled := after == nil || s.ageingSteps >= settlingSteps; missing == nil && step >= minAgeingSteps && settled {
 			s.say("aged by %d MiB of overwrites%s", int64(step)*amount>>20, evidence)
 			return errors.Join(s.quiesce(ctx, s.job(plain, 0)), s.rest(ctx))
 		}

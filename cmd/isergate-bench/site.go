@@ -31,12 +31,13 @@ const (
 type site struct {
 	*harness
 	setup
-	cephConf  string // the file, if the site is Ceph
-	nodes     []*gateway
-	processes []*process
-	portals   []string
-	seed      uint64
-	aged      bool // the data volume has had no sequential writes since its ageing
+	cephConf    string // the file, if the site is Ceph
+	nodes       []*gateway
+	processes   []*process
+	portals     []string
+	seed        uint64
+	aged        bool // the data volume has had no sequential writes since its ageing
+	ageingSteps int  // so far
 }
 
 // volume is one of a site's volumes.
