@@ -43,7 +43,7 @@ type cleaner struct {
 	idle     chan struct{} // a send succeeds when no work is left, and starts another pass
 	step     atomic.Pointer[cleaning]
 	adopting atomic.Bool
-	inLines  atomic.Bool  // see poolSpace
+	tight    atomic.Bool  // the data fits, but takes over two thirds of the cache
 	advance  atomic.Int64 // bytes that heavy writers may write without a spare; see reclaim
 
 	// Of cleanLoop.
@@ -106,8 +106,8 @@ type poolSpace struct {
 	byDevice      int   // what the file system has room for
 	freeSlots     int   // what the lines have and do not use
 	pooled        int64 // live bytes, including those in the journal
+	shared        bool  // the pool may have files
 	full          bool
-	inLines       bool // the data fits, but its lines leave the pool little room
 }
 
 func (s poolSpace) allowed() int { return min(s.bySize, s.byDevice) }
@@ -139,8 +139,7 @@ func (n *Node) measureSpace() poolSpace {
 		s.byDevice = int((min(free-poolKeepsFree, n.opt.DiskBytes) + int64(s.files)*size) / size)
 	}
 	head, _ := n.opt.Journal.Head()
-	s.full = head < c.fullUntil
-	s.inLines = !s.full && lines-n.disk.FreeBytes() > n.opt.DiskBytes/3*2
+	s.shared, s.full = true, head < c.fullUntil
 	wraps := head > 2 && n.opt.Journal.Expiring() > 0 // a new journal has only two slots at first
 	if wraps && time.Since(c.failedAt) >= failurePause {
 		s.wantedSpares = min(max(s.allowed()/16, minSpares), maxSpares)
@@ -162,7 +161,6 @@ func (n *Node) cleanStep() bool {
 	}
 	adopting := space.allowed() >= minFiles && time.Since(c.failedAt) >= failurePause
 	c.adopting.Store(adopting)
-	c.inLines.Store(space.inLines)
 	n.pool.SetAdopting(adopting)
 
 	segments := n.pool.Segments()
@@ -177,6 +175,7 @@ func (n *Node) cleanStep() bool {
 	if space.allowed() < minFiles {
 		needed = 0
 	}
+	c.tight.Store(space.shared && !space.full && space.pooled+n.disk.Usage().Used > n.opt.DiskBytes/3*2)
 	n.claim(space, needed)
 	if n.expireDue(segments) {
 		return true

@@ -20,7 +20,7 @@ func (n *Node) overdue() (step <-chan struct{}, ownDisk bool) {
 			return s.done, true
 		}
 	case s.due != 0 && s.due <= n.opt.Journal.NextReused():
-		return s.done, n.cleaner.inLines.Load()
+		return s.done, n.cleaner.tight.Load()
 	}
 	return nil, false
 }

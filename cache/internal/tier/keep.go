@@ -47,7 +47,7 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 	}
 	earned := t.hits.Load() * copiesPerHit
 	k.spent = max(k.spent, earned-t.env.Size.Load())
-	inPlace := t.node.cleaner.inLines.Load() && t.node.disk.HasRoom()
+	inPlace := t.node.cleaner.tight.Load() && t.node.disk.HasRoom()
 	var dirty []extent.Extent
 	var y fair.Yielder
 	for i, x := range list {
@@ -82,7 +82,7 @@ func (t *Tier) Keep(list []extent.Extent) (rest []extent.Extent) {
 }
 
 // patchesLines reports whether x is a short write to parts of cached lines. It would free no slot, so in a
-// small pool the cleaner would soon read it back for the same copy.
+// tight cache the cleaner would soon read it back for the same copy.
 func (t *Tier) patchesLines(x *extent.Extent) bool {
 	partial := (x.Start|x.End())%readcache.LineSectors != 0
 	return partial && x.Sectors <= 4*readcache.LineSectors && t.disk.HasLine(x.Start) && t.disk.HasLine(x.End()-1)

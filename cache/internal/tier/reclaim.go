@@ -18,7 +18,7 @@ const (
 	// The share of a file that reclaiming must free, by compaction alone or with moves to lines.
 	gainToCompact, gainToMove = 0.1, 0.04
 	// Data of small writes is compacted while a file has this share of garbage.
-	garbageOfSmallWrites = 1.0 / 3
+	garbageOfSmallWrites = 0.45
 )
 
 // reclaimPlan divides the live data of a file between lines and compaction.
@@ -66,14 +66,14 @@ func (n *Node) planReclaim(file pool.Segment) *reclaimPlan {
 }
 
 // wantsLines reports whether the file's lines should get slots. Whole lines always gain by that. Small updates
-// of lines are slow, so compaction is better for them while it is cheap, but a mix is worse than either.
+// of lines are slow, so compaction is better for them while it is cheap. Each new slot
+// makes it cheaper, because the writes to that line then take no room in the pool (see patchesLines).
 func (p *reclaimPlan) wantsLines() bool {
 	var whole int64
 	for _, l := range p.lines {
 		whole += l.bytes / lineBytes * lineBytes
 	}
-	mixed := p.file.Garbage < garbageWhenFull && p.compacted < p.file.Bytes/8*7
-	return whole >= p.compacted/4*3 || p.file.Garbage < garbageOfSmallWrites || mixed
+	return whole >= p.compacted/4*3 || p.file.Garbage < garbageOfSmallWrites
 }
 
 // addLines also moves dense lines to new slots. It spends up to half of the gain on their parts in other
