@@ -21,6 +21,7 @@ import (
 
 	"github.com/klauspost/compress/gzhttp"
 
+	"github.com/isergate/isergate/docs"
 	"github.com/isergate/isergate/gateway/api"
 )
 
@@ -66,9 +67,16 @@ func New(o Options) *Server {
 	s.mux.Handle("GET /v1/", compressed(routes)) // replies to other methods may contain secrets
 	s.mux.HandleFunc("POST /login", s.login)
 	s.mux.HandleFunc("POST /logout", s.logout)
+	s.mux.HandleFunc("GET /runbook.md", serveRunbook)
 	files, _ := fs.Sub(static, "static") // the name is valid
 	s.mux.Handle("/", http.FileServerFS(files))
 	return s
+}
+
+// serveRunbook needs no session, so it also works without a quorum.
+func serveRunbook(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/markdown; charset=utf-8")
+	http.ServeContent(w, r, "", time.Time{}, strings.NewReader(docs.Runbook))
 }
 
 // compressed shrinks lists and the overview's stream, which repeat their field names for every volume.

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -177,6 +178,17 @@ func TestStreamOfBusyFleetIsCompressed(t *testing.T) {
 			t.Errorf("%d events took %d bytes (%d uncompressed), want 3 of at most 100 KiB", events, sent, len(text))
 		}
 	})
+}
+
+func TestRunbookIsServedWithoutASession(t *testing.T) {
+	want, err := os.ReadFile("../../../docs/runbook.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	w := newFixture(t).expect(200, "GET /runbook.md")
+	if kind := w.Header().Get("Content-Type"); kind != "text/markdown; charset=utf-8" || w.Body.String() != string(want) {
+		t.Errorf("got %s: %.100s", kind, w.Body)
+	}
 }
 
 func TestHostHeader(t *testing.T) {

@@ -50,6 +50,15 @@ func TestDashboardListener(t *testing.T) {
 	}
 }
 
+// TestDashboardPages provides a standalone gateway to web/test/pages.test.ts.
+func TestDashboardPages(t *testing.T) {
+	t.Parallel()
+	needBrowser(t)
+	g := newGateway(t, "--dashboard", "127.0.0.1:0").start()
+	g.run("volume", "create", "db", "--size", "1MiB")
+	startScript(t, "pages.test.ts").serve(func(string, string) string { return g.run("dashboard") })
+}
+
 // TestDashboardInBrowser provides a cluster to web/test/cluster.test.ts, which holds the assertions.
 func TestDashboardInBrowser(t *testing.T) {
 	t.Parallel()

@@ -8,7 +8,6 @@ const { outputFiles } = await build({
   entryPoints: ["src/app.tsx"],
   outdir: "../static",
   bundle: true,
-  loader: { ".md": "text" },
   minify: true,
   format: "esm",
   target: "es2022",

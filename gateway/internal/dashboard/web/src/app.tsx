@@ -15,7 +15,7 @@ import { NodesPage } from "./pages/nodes";
 import { OverviewPage, UnknownStatePage } from "./pages/overview";
 import { RecoveryPage } from "./pages/recovery";
 import { RestorePage } from "./pages/restore";
-import { RunbookPage } from "./pages/runbook";
+import { RunbookPage, RunbookProvider } from "./pages/runbook";
 import { TargetsPage } from "./pages/targets";
 import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
@@ -188,7 +188,9 @@ function Frame({ login, route }: { login: Login; route: Route }) {
           <Loaded from={live}>
             {(overview) => (
               <Site.Provider value={overview}>
-                <Page route={route} overview={overview} />
+                <RunbookProvider>
+                  <Page route={route} overview={overview} />
+                </RunbookProvider>
               </Site.Provider>
             )}
           </Loaded>
