@@ -53,7 +53,7 @@ func TestControllerReportsProblems(t *testing.T) {
 	}
 	page := httptest.NewRecorder()
 	c.ServeMetrics(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-	const line = `isergate_csi_volume_problem{volume="k8s-DATA_LOSS-WritesLost",claim_namespace="shop",claim="d\"b",status="DATA_LOSS",reason="WritesLost"} 1`
+	const line = `isergate_csi_volume_problem{claim="d\"b",claim_namespace="shop",reason="WritesLost",status="DATA_LOSS",volume="k8s-DATA_LOSS-WritesLost"} 1`
 	if text := page.Body.String(); !strings.Contains(text, line) || strings.Count(text, "} 1\n") != len(faults) {
 		t.Errorf("the metrics are:\n%s", text)
 	}
