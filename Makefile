@@ -138,10 +138,10 @@ figures: build
 
 .PHONY: reference-site reference-reads
 reference-reads:
-	ISERGATE_SOAK=1 go test -v -timeout 0 -run 'ReferenceSiteReads|ManualHasTheReferenceSite' ./cache/internal/modeltest -rewrite
+	ISERGATE_SOAK=1 go test -v -timeout 0 -run 'ReferenceSiteReads|ManualHasTheReferenceSite' ./gateway/internal/modeltest -rewrite
 
 reference-site:
-	ISERGATE_SOAK=1 go test -v -timeout 0 -run ReferenceSite ./cache/internal/modeltest -rewrite
+	ISERGATE_SOAK=1 go test -v -timeout 0 -run ReferenceSite ./gateway/internal/modeltest -rewrite
 
 # A few minutes, for whoever changed something: says what broke, not how fast it is.
 bench-quick: build

@@ -32,39 +32,42 @@ type rule struct {
 var shared = []string{"objectstore/backoff"}
 
 // The top-level internal directory holds the packages that several trees use, if only in their tests.
-// They form three layers. A package that is not listed belongs to the lowest, and imports no tree.
+// They import no tree. Go lets only its parent's tree import an internal package, so these exceptions
+// could move nowhere else without becoming public API.
 var (
-	aboveObjectstore = []string{"internal/meter", "internal/mirror"}
-	gatewayClients   = []string{"internal/exercise", "internal/sitetest"}
+	// The engine and the gateway both count requests, with a wrapper of objectstore.Bucket.
+	meter = []string{"internal/meter"}
+	// The tests of gateway and of cmd both start gateways, with a configuration and an API client.
+	sitetest = []string{"internal/sitetest"}
 )
 
 var rules = []rule{
 	{
 		From:   []string{"internal/..."},
-		Except: slices.Concat(aboveObjectstore, gatewayClients),
-		Never:  slices.Concat(aboveObjectstore, []string{"cache/...", "cluster/...", "gateway/...", "iser/...", "objectstore/..."}),
-		Why:    "the lowest layer of internal is below every tree",
+		Except: slices.Concat(meter, sitetest),
+		Never:  slices.Concat(meter, sitetest, []string{"cache/...", "cluster/...", "cmd/...", "gateway/...", "iser/...", "objectstore/..."}),
+		Why:    "internal is below every tree",
 	},
 	{
-		From:  aboveObjectstore,
+		From:  meter,
 		Never: []string{"cache/...", "cluster/...", "gateway/...", "iser/..."},
-		Why:   "the middle layer of internal knows only buckets",
+		Why:   "the meter knows only buckets",
 	},
 	{
 		From:  []string{"iser/...", "objectstore/..."},
-		Never: aboveObjectstore,
+		Never: meter,
 		Why:   "imports point downwards",
 	},
 	{
-		From:  gatewayClients,
-		Never: slices.Concat(aboveObjectstore, []string{"cache/...", "cluster/...", "gateway", "objectstore/..."}),
-		Why:   "the highest layer of internal uses a gateway as any client does",
+		From:  slices.Concat(sitetest, []string{"cmd/isergate/internal/exercise"}),
+		Never: slices.Concat(meter, []string{"cache/...", "cluster/...", "gateway", "objectstore/..."}),
+		Why:   "these use a gateway as any client does",
 	},
 	{
 		From:   []string{module + "/..."},
-		Except: []string{"cmd/..."},
-		Never:  gatewayClients,
-		Why:    "only commands and tests drive a gateway",
+		Except: []string{"internal/...", "cmd/..."},
+		Never:  sitetest,
+		Why:    "only tests start gateways this way",
 	},
 	{
 		From:  shared,
@@ -118,10 +121,9 @@ var rules = []rule{
 		Why:   "the cache declares what it calls",
 	},
 	{
-		From:   []string{"cache/internal/..."},
-		Except: []string{"cache/internal/modeltest"},
-		Never:  []string{"cache"},
-		Why:    "a part reaches its volume only through its Host",
+		From:  []string{"cache/internal/..."},
+		Never: []string{"cache"},
+		Why:   "a part reaches its volume only through its Host",
 	},
 	partImports("work"),
 	partImports("home", "work"),
@@ -260,7 +262,7 @@ func TestOnlyFleetCreatesPeerClients(t *testing.T) {
 const binary = module + "/cmd/isergate"
 
 // testSupport is what none of the packages that make up the binary may import.
-var testSupport = []string{"testing", "cache/internal/parttest", "cache/internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
+var testSupport = []string{"testing", "cache/internal/parttest", "internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
 
 // linked returns the packages of the module that end up in the binary.
 func linked(pkgs []pkg) []pkg {
@@ -371,11 +373,11 @@ func TestImportRulesCatch(t *testing.T) {
 		want          bool
 	}{
 		{"internal/fair", "objectstore", true},
-		{"internal/mirror", "objectstore", false},
-		{"internal/mirror", "cache", true},
+		{"internal/meter", "objectstore", false},
+		{"internal/meter", "cache", true},
 		{"objectstore", "internal/meter", true},
-		{"internal/exercise", "gateway", true},
-		{"gateway", "internal/exercise", true},
+		{"cmd/isergate/internal/exercise", "gateway", true},
+		{"cluster", "internal/sitetest", true},
 		{"iser/scsi", "iser/tcp", true},
 		{"iser/scsi", "net", true},
 		{"iser/scsi", "net/netip", false},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
-	"github.com/isergate/isergate/internal/exercise/scratchname"
+	"github.com/isergate/isergate/internal/scratchname"
 )
 
 // reported gives the leader one report from each node.

@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/meta"
-	"github.com/isergate/isergate/internal/exercise/scratchname"
+	"github.com/isergate/isergate/internal/scratchname"
 )
 
 const (

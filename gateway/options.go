@@ -14,8 +14,8 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/cost"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
-	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
 

@@ -57,14 +57,14 @@ func init() {
 			file: "objectstore/volumelog/mirror_repair.go",
 			from: "return b.sharesAncestor(ctx, id, holder)",
 			to:   "return true, nil",
-			test: test{pkg: "./internal/mirror", run: "TestRepairRefuses"},
+			test: test{pkg: "./gateway/internal/mirror", run: "TestRepairRefuses"},
 		},
 		{
 			name: "lineage: a past state may be another site's",
 			file: "objectstore/volumelog/history.go",
 			from: "if s.witness.Epoch == 0 || ",
 			to:   "if s.witness.Epoch > 0 || ",
-			test: test{pkg: "./internal/mirror", run: "TestPastStateIsNotAnotherSites"},
+			test: test{pkg: "./gateway/internal/mirror", run: "TestPastStateIsNotAnotherSites"},
 		},
 	}...)
 }

@@ -3,7 +3,7 @@ package main
 // These changes break the rules of a mirror in cluster/replication/model/README.md.
 func init() {
 	const dir = "objectstore/volumelog/"
-	mirror := func(run string) test { return test{pkg: "./internal/mirror", run: run} }
+	mirror := func(run string) test { return test{pkg: "./gateway/internal/mirror", run: run} }
 	mutants = append(mutants, []mutant{
 		{
 			name: "mirror's deletions: a thinned object is read before its original is due",
@@ -29,7 +29,7 @@ func init() {
 		},
 		{
 			name: "mirror: a copy that a restore refuses is current after a comparison",
-			file: "internal/mirror/audit.go",
+			file: "gateway/internal/mirror/audit.go",
 			from: "s.refused = true",
 			to:   "s.refused = false",
 			test: mirror("TestCopyThatARestoreRefusesIsNotCurrent"),
@@ -43,21 +43,21 @@ func init() {
 		},
 		{
 			name: "mirror: a refused copy is checked twice a minute for good",
-			file: "internal/mirror/stream.go",
+			file: "gateway/internal/mirror/stream.go",
 			from: "min(time.Since(s.behind)/10, time.Hour)",
 			to:   "0",
 			test: mirror("TestWaitFailsIfBothBucketsLackOlderData"),
 		},
 		{
 			name: "M1: uploads are repeated in any order",
-			file: "internal/mirror/stream.go",
+			file: "gateway/internal/mirror/stream.go",
 			from: "s.queue[0].number > u.after",
 			to:   "true",
 			test: mirror("TestUploadsAreRepeatedFromMemory"),
 		},
 		{
 			name: "M1: a snapshot is announced without its manifest",
-			file: "internal/mirror/stream.go",
+			file: "gateway/internal/mirror/stream.go",
 			from: "return !s.snapshots[x.Position]",
 			to:   "return false",
 			test: mirror("TestSnapshotWhosePutSeemedToFail"),

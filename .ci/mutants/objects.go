@@ -2,7 +2,7 @@ package main
 
 // modelled is the model-based test of the engine. It stops at the first seed that fails.
 func modelled(run string) test {
-	return test{pkg: "./cache/internal/modeltest", run: run, env: []string{"ISERGATE_SEEDS=300"}, replay: true}
+	return test{pkg: "./gateway/internal/modeltest", run: run, env: []string{"ISERGATE_SEEDS=300"}, replay: true}
 }
 
 // These changes break the invariants O2 to O7 of the object tier.

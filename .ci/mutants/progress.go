@@ -20,7 +20,7 @@ func init() {
 		},
 		{
 			name: "sites: a mirror's copies are never retried",
-			file: "internal/mirror/stream.go",
+			file: "gateway/internal/mirror/stream.go",
 			from: "max(retry.Next(), s.refusalPause(err))",
 			to:   "1000*time.Hour",
 			test: simulatedByDefault,

@@ -69,10 +69,10 @@ func init() {
 		},
 		{
 			name: "shared maps: a mirror misses the late layers of a former owner",
-			file: "internal/mirror/layers.go",
+			file: "gateway/internal/mirror/layers.go",
 			from: "m == nil || !m.Summed",
 			to:   "m == nil || m.Summed",
-			test: test{pkg: "./internal/mirror", run: "TestLateLayersOfAFormerOwnerAreCopied"},
+			test: test{pkg: "./gateway/internal/mirror", run: "TestLateLayersOfAFormerOwnerAreCopied"},
 		},
 	}...)
 }

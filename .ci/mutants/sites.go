@@ -9,7 +9,7 @@ var simulatedByDefault = test{pkg: "./gateway", run: "TestSimulation$", env: []s
 
 // These changes let a mirror delete on evidence from another bucket.
 func init() {
-	const dir, sweeper = "objectstore/volumelog/", "internal/mirror/deletions.go"
+	const dir, sweeper = "objectstore/volumelog/", "gateway/internal/mirror/deletions.go"
 	mutants = append(mutants, []mutant{
 		{
 			name: "sites: a mirror's deletions ignore a clone that lives there",
@@ -29,7 +29,7 @@ func init() {
 			to: `owner, err := b.claim(ctx, id, t.Node, source.Writers)
 				if err != nil { owner, err = Owner{Nodes: source.Last.Nodes, Generation: source.Last.Generation, IgnoreHolds: true}, nil }`,
 			also: []edit{{sweeper, "livesThere := ", "livesThere := false && "}},
-			test: test{pkg: "./internal/mirror", run: "TestPurgeSpares"},
+			test: test{pkg: "./gateway/internal/mirror", run: "TestPurgeSpares"},
 		},
 	}...)
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/exercise"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/internal/exercise"
 )
 
 func (c *cli) doctor() *cobra.Command {

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/exercise"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/internal/exercise"
 )
 
 const exerciseHelp = `

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/parttest"
-	"github.com/isergate/isergate/cache/internal/refsite"
+	"github.com/isergate/isergate/internal/refsite"
 )
 
 const (

@@ -3,7 +3,7 @@ package mirrors
 import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 )
 
 // Faults lists this node's volumes that have archived objects in a mirror.

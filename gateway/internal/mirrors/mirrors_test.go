@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 )
 
 func TestDutyFollowsTheRole(t *testing.T) {

@@ -21,9 +21,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/exercise"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/doctor"
-	"github.com/isergate/isergate/internal/exercise"
 	"github.com/isergate/isergate/internal/mockstore"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"

@@ -12,9 +12,9 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admission"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/standby"
-	"github.com/isergate/isergate/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
 

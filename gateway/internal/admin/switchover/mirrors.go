@@ -12,8 +12,8 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admission"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/gateway/internal/standby"
-	"github.com/isergate/isergate/internal/mirror"
 )
 
 // A mirror copies the fences of a takeover, so whoever inherits it takes it from the former site.

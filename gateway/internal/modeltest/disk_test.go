@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cache/internal/refsite"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )

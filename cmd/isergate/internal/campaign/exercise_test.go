@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/isergate/isergate/internal/exercise"
+	"github.com/isergate/isergate/cmd/isergate/internal/exercise"
 )
 
 // exercise runs "doctor --exercise", at times after a run during which a node was killed. It must

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cache/internal/refsite"
 	jobs "github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/testtier"
 )
 

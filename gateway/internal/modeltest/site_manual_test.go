@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/isergate/isergate/cache/internal/refsite"
 	jobs "github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/refsite"
 )
 
 const gib, tib = 1 << 30, 1 << 40

@@ -14,7 +14,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/objectstore"
 )
 

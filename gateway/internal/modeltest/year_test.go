@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cache/internal/refsite"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/retention"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"

@@ -16,9 +16,9 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
-	"github.com/isergate/isergate/cache/internal/refsite"
 	"github.com/isergate/isergate/cache/vfs"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/gateway/internal/mirror"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/replay"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"

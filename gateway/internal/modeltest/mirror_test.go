@@ -10,7 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 

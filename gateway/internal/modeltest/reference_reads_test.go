@@ -10,10 +10,9 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cache/internal/refsite"
-	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/internal/blocktrace"
 	jobs "github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/testtier"
 )
 
@@ -208,7 +207,7 @@ func (g *readingGuest) endDay(out *readOutcome) {
 	for cursor, first := uint32(0), true; first || cursor != 0; first = false {
 		var lines []uint32
 		lines, cursor = g.disk.served().HotLines(cursor)
-		out.HotBytes += int64(len(lines)) * workingset.LineBytes
+		out.HotBytes += int64(len(lines)) * 64 << 10
 	}
 	for _, b := range []*meter{g.disk.bucket, g.second} {
 		each, _ := b.takeEach()

@@ -18,7 +18,7 @@ import (
 
 // documentedBounds returns the formulas of the two tables in BOUNDS.md, by the name of the cost that they bound.
 func documentedBounds(t *testing.T) (formulas [2]map[string]string) {
-	page, err := os.ReadFile("../../BOUNDS.md")
+	page, err := os.ReadFile("../../../cache/BOUNDS.md")
 	if err != nil {
 		t.Fatal(err)
 	}

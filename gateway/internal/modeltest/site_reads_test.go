@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/isergate/isergate/cache/internal/refsite"
+	"github.com/isergate/isergate/internal/refsite"
 )
 
 // These bounds of packages tier and workingset hold for a volume of any size, so a small disk's lists and

@@ -6,10 +6,10 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/homemap"
-	"github.com/isergate/isergate/cache/internal/refsite"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/internal/mirror"
 	jobs "github.com/isergate/isergate/internal/meter"
-	"github.com/isergate/isergate/internal/mirror"
+	"github.com/isergate/isergate/internal/refsite"
 	"github.com/isergate/isergate/internal/retention"
 	"github.com/isergate/isergate/objectstore"
 )

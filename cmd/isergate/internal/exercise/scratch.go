@@ -15,7 +15,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/internal/exercise/scratchname"
+	"github.com/isergate/isergate/internal/scratchname"
 )
 
 const (
