@@ -39,6 +39,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/scrape"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -124,6 +125,8 @@ type Node struct {
 	background sync.WaitGroup
 	ctx        context.Context // of background work
 	cancel     context.CancelFunc
+	jobs       *jobs.Scheduler // also of the engine, the volumes and the mirrors
+	term       *jobs.Term      // of the node's own jobs; it ends with ctx
 }
 
 var _ api.Service = (*Node)(nil)
@@ -140,6 +143,8 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		clock: new(siteclock.Clock),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
+	n.jobs = &jobs.Scheduler{Logger: o.Logger, Excuse: n.outageExplains}
+	n.term = n.jobs.Begin(n.ctx, jobs.Subject{})
 	defer func() {
 		if err != nil {
 			_ = n.Stop(context.WithoutCancel(ctx))
@@ -200,7 +205,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	n.background.Go(func() { n.parts.Report.KeepCost(n.ctx) })
 	n.background.Go(func() { n.parts.Report.RunCharts(n.ctx, n.engine.CacheModelMisses) })
 	n.background.Go(func() { n.parts.Report.KeepFaults(n.ctx) })
-	n.background.Go(func() { n.expireTombstones(n.ctx) })
+	n.scheduleTombstones()
 	n.background.Go(func() { n.monitor.Run(n.ctx, n.parts.Report.BuildOverview) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Snapshots.Scheduler.Run(n.ctx) })
@@ -297,7 +302,7 @@ func (n *Node) wire(m mode) (err error) {
 	n.audit = audit.New(n.cfg.DataDir, n.catalog.State().Node.String(), n.log)
 	n.audit.Clock = n.clock
 	n.service, n.parts = admin.New(admin.Options{
-		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Logger: n.log, Clock: n.clock},
+		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Jobs: n.jobs, Logger: n.log, Clock: n.clock},
 		Destage: n.destage, Prices: n.prices, Current: n.current, Version: n.version, Started: n.started,
 		Ownership: m.ownership, Engine: n.engine, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,
@@ -360,6 +365,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		errs = append(errs, n.member.Close())
 	}
 	n.background.Wait()
+	n.term.End()
 	if volumes != nil {
 		volumes.Wait()
 	}

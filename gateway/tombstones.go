@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -10,29 +11,31 @@ import (
 
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // expiryRuns is how often tombstones are expired within gc.keep_tombstones: daily by default.
 const expiryRuns = 7
 
-// expireTombstones deletes what this node's purges have left in the buckets, until ctx ends.
-func (n *Node) expireTombstones(ctx context.Context) {
-	every := n.cfg.GC.KeepTombstones / expiryRuns
-	for wait := min(every, time.Hour); !n.cfg.GC.Manual && backoff.Sleep(ctx, wait) == nil; wait = every {
-		urls := map[string]bool{n.buckets.Home(): true}
-		for _, v := range n.volumes.Load().All() {
-			urls[v.Entry().Bucket] = true
-		}
-		for _, url := range slices.Sorted(maps.Keys(urls)) {
-			if expiry, ok := n.expiryOf(url); ok {
-				if err := expiry.Run(ctx); err != nil && ctx.Err() == nil {
-					n.log.Warn("cannot delete the tombstones of purged volumes; will retry", "bucket", url, "err", err)
-				}
-			}
+func (n *Node) scheduleTombstones() {
+	if every := n.cfg.GC.KeepTombstones / expiryRuns; !n.cfg.GC.Manual {
+		n.term.Add(nil, jobs.Job{Name: "tombstone-expiry", Period: every, First: min(every, time.Hour), Run: n.expireTombstones})
+	}
+}
+
+// expireTombstones deletes what this node's purges have left in the buckets.
+func (n *Node) expireTombstones(ctx context.Context) (err error) {
+	urls := map[string]bool{n.buckets.Home(): true}
+	for _, v := range n.volumes.Load().All() {
+		urls[v.Entry().Bucket] = true
+	}
+	for _, url := range slices.Sorted(maps.Keys(urls)) {
+		if expiry, ok := n.expiryOf(url); ok {
+			err = cmp.Or(err, expiry.Run(ctx))
 		}
 	}
+	return err
 }
 
 // expiryOf reports false while a member may not know of a purge, or another site may be in charge of

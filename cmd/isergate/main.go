@@ -209,7 +209,7 @@ func (c *cli) command() *cobra.Command {
 	root.AddCommand(
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),
 	)
-	root.AddCommand(c.initNode(), c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.upgrade(), c.key(), c.snapshot(), c.cost())
+	root.AddCommand(c.initNode(), c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.job(), c.upgrade(), c.key(), c.snapshot(), c.cost())
 	root.AddCommand(c.problem(), c.webhook(), c.supportBundle(), c.mirror(), c.recovery(), c.standby())
 	root.AddCommand(c.host())
 	root.Long = "isergate serves disks to hosts over iSCSI and iSER, and keeps their data in an S3 bucket.\n\n" + dailyHelp(root) + `

@@ -16,7 +16,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 	"isergate": {
 		{"Storage", "volume snapshot bucket key drain cost"},
 		{"Host access", "host target lun acl session"},
-		{"Monitoring", "status problem doctor events operations audit dashboard webhook support-bundle"},
+		{"Monitoring", "status problem doctor events operations job audit dashboard webhook support-bundle"},
 		{"Administration", "serve config cluster mirror recovery standby token upgrade"},
 		{"Tools", "dev-cluster bench decode version completion help"},
 	},

@@ -283,6 +283,14 @@ groups:
           summary: Garbage collection is failing in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateJobFailing
+        expr: max by (job, code) (isergate_problems{code="job_failing"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A background job keeps failing in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       # These are notices, because a host may have one path by choice. Dismissing them ends the alert.
       - alert: IsergateHostPathMissing
         expr: max by (job, code) (isergate_problems{code=~"single_path|path_missing"}) > 0

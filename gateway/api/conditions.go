@@ -13,7 +13,7 @@ type Conditions struct {
 	// Reach is what the coordinator knows of the versioned buckets.
 	Reach []BucketReach `json:"reach,omitempty"`
 	// Undecided has the IDs of problems that the node cannot rule out yet, as after a start.
-	// collection_failing is followed by a colon and the UUID of a volume.
+	// The problem of a volume's job is followed by a colon and the volume's UUID.
 	Undecided []string `json:"undecided,omitempty"`
 }
 
@@ -24,6 +24,7 @@ type Fault struct {
 	Bucket string    `json:"bucket,omitempty"` // URL
 	Mirror string    `json:"mirror,omitempty"` // name
 	Object string    `json:"object,omitempty"` // key
+	Job    string    `json:"job,omitempty"`    // name
 	Since  time.Time `json:"since,omitzero"`
 	Text   string    `json:"text"`
 }

@@ -67,6 +67,7 @@ const (
 	ProblemWebhookFailing      ProblemCode = "webhook_failing"
 	ProblemBucketUnsafe        ProblemCode = "bucket_unsafe"
 	ProblemCollectionFailing   ProblemCode = "collection_failing"
+	ProblemJobFailing          ProblemCode = "job_failing"
 	ProblemNodeImpaired        ProblemCode = "node_impaired"
 	ProblemCredentialExpiring  ProblemCode = "credential_expiring"
 	ProblemSinglePath          ProblemCode = "single_path"

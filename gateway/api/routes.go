@@ -45,6 +45,8 @@ func table() []endpoint {
 		route("GET /v1/cost/meter", "getMeter", RoleViewer, "Get this node's counts by bucket and job", plain(MeterService.Meter), betweenNodes),
 		route("GET /v1/cost/traffic", "getBucketTraffic", RoleViewer, "Get this node's traffic by volume", plain(CostService.BucketTraffic), betweenNodes),
 		route("GET /v1/operations", "listOperations", RoleViewer, "List long-running work", plain(OverviewService.Operations)),
+		route("GET /v1/jobs", "listJobs", RoleViewer, "List the background jobs of all nodes", plain(JobService.Jobs)),
+		route("GET /v1/node/jobs", "listNodeJobs", RoleViewer, "List this node's background jobs", plain(JobService.NodeJobs), betweenNodes),
 
 		route("GET /v1/volumes?label&deleted&after&limit", "listVolumes", RoleViewer, "List volumes", bind(listVolumes), current, atRouter, scoped),
 		route("POST /v1/volumes", "createVolume", RoleOperator, "Create a volume", body(Service.CreateVolume), repeatable, propagate,

@@ -82,6 +82,7 @@ type (
 		api.ChartService
 		api.CostService
 		api.HealthService
+		api.JobService
 		api.MeterService
 		api.OverviewService
 		Status(ctx context.Context) (api.Status, error)

@@ -1,6 +1,7 @@
 package buckets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,6 +85,15 @@ func (b *Set) Outage(url string) (since *time.Time, reason string) {
 		return new(t.since.UTC()), Explain(url, t.err)
 	}
 	return nil, ""
+}
+
+// LastingOutage reports whether a bucket in use has been unreachable or full for long enough to be a
+// problem. The empty URL stands for any of them.
+func (b *Set) LastingOutage(url string) bool {
+	return slices.ContainsFunc(b.InUse(b.catalog().State()), func(use api.BucketUse) bool {
+		since := cmp.Or(use.Since, use.FullSince)
+		return since != nil && time.Since(*since) >= outageAfter && (url == "" || url == use.URL)
+	})
 }
 
 // FullSince returns since when a bucket's store has been refusing uploads for lack of space, or nil.

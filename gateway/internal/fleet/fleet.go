@@ -23,6 +23,7 @@ type Node interface {
 	api.ChunkService
 	api.CostService
 	api.ImportStepService
+	api.JobService
 	api.KeyService
 	api.MeterService
 	api.MirrorService

@@ -41,6 +41,7 @@ var Kinds = []Kind{
 	{api.ProblemNodeImpaired, api.SeverityWarning, "Node impaired", ""},
 	{api.ProblemCredentialExpiring, api.SeverityWarning, "Certificate or token expiring", ""},
 	{api.ProblemCollectionFailing, api.SeverityWarning, "Garbage collection failing", ""},
+	{api.ProblemJobFailing, api.SeverityWarning, "Background job failing", ""},
 	{api.ProblemOverBudget, api.SeverityWarning, "Over budget", ""},
 	{api.ProblemPinFailed, api.SeverityWarning, "Pin failed", ""},
 	{api.ProblemWebhookFailing, api.SeverityWarning, "Webhook failing", ""},

@@ -111,6 +111,8 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		return e.add(api.ProblemCollectionFailing, "", s.Name, x.Text, advice{
 			"Garbage collection of %s is failing, so the bucket only grows.", "Remove the cause, such as a policy that denies deletions. Collection is retried.", "volume gc --wait NAME",
 		})
+	case string(api.ProblemJobFailing):
+		return e.job(x, s)
 	case "mirror_archived":
 		if s == nil {
 			return nil

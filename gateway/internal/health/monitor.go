@@ -133,6 +133,16 @@ func (m *Monitor) Judge(in Input) {
 // IsOpen reports whether a problem is recorded as open.
 func (m *Monitor) IsOpen(id string) bool { return m.opened(id) != nil }
 
+// Open returns the IDs of the problems that are recorded as open.
+func (m *Monitor) Open() (ids []string) {
+	for _, value := range m.opt.Ledger.shared.Records(openPrefix) {
+		if r := decode[openRecord](value); r != nil && r.Closed == nil {
+			ids = append(ids, r.Problem.ID)
+		}
+	}
+	return ids
+}
+
 // opened returns the record of a problem that is open, or nil.
 func (m *Monitor) opened(id string) *openRecord {
 	text := m.opt.Ledger.shared.Record(openPrefix + id)

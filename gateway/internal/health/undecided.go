@@ -50,6 +50,8 @@ func nodeCannotTell(in *Input, n *api.NodeOverview, p *api.Problem) bool {
 	case api.ProblemBucketUnsafe, api.ProblemBucketsDiffer, api.ProblemCredentialExpiring, api.ProblemJournalFilling,
 		api.ProblemKeyMissing, api.ProblemNodeImpaired, api.ProblemSettingsDiffer:
 		return named && (silent || undecided)
+	case api.ProblemJobFailing: // a volume's new owner takes its jobs over
+		return undecided || named && silent && len(p.Volumes) == 0
 	case api.ProblemStandbyBehind: // a node that is down keeps its share of the followed volumes
 		return undecided || named && silent && len(p.Nodes) == 1
 	}
@@ -67,7 +69,7 @@ func ownerCannotTell(in *Input, s *api.VolumeSummary, p *api.Problem) bool {
 		return absent && (s.Stale || state != cache.StateLocked)
 	case api.ProblemBucketDamaged: // a new owner reads the known damage from the bucket
 		return absent || outage
-	case api.ProblemCollectionFailing:
+	case api.ProblemCollectionFailing, api.ProblemJobFailing:
 		return absent || slices.ContainsFunc(in.Overview.Nodes, func(n api.NodeOverview) bool { return in.undecidedOn(n.ID, p.ID+":"+s.UUID) })
 	case api.ProblemUploadsBehind: // unless it has become the symptom of another problem
 		return absent || strings.HasSuffix(p.ID, ":failing") && stuck(s) && s.ContractMet && !outage && s.BucketFullSince == nil

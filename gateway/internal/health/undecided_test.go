@@ -18,10 +18,10 @@ func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 		"bucket_unsafe buckets_differ credential_expiring journal_filling key_missing node_impaired settings_differ standby_behind": func(in *Input, _ *api.VolumeSummary, _ string) {
 			in.Overview.Nodes[1].Status, in.Overview.Nodes[1].Reachable = nil, false
 		},
-		"bucket_unsafe purge_withheld schedule_failing site_taken_over standby_not_ready volume_not_served:handover": func(in *Input, _ *api.VolumeSummary, id string) {
+		"bucket_unsafe job_failing:scrub purge_withheld schedule_failing site_taken_over standby_not_ready volume_not_served:handover": func(in *Input, _ *api.VolumeSummary, id string) {
 			in.Conditions = map[string]*api.Conditions{"b": {Undecided: []string{id}}}
 		},
-		"bucket_damaged bucket_full collection_failing limit_near pin_failed recovery_point_missed": func(_ *Input, s *api.VolumeSummary, _ string) {
+		"bucket_damaged bucket_full collection_failing job_failing:scrub limit_near pin_failed recovery_point_missed": func(_ *Input, s *api.VolumeSummary, _ string) {
 			s.State = "opening"
 		},
 		"mirror_behind:m mirror_diverged:m": func(_ *Input, s *api.VolumeSummary, _ string) {

@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -37,6 +38,7 @@ type Node struct {
 	Buckets *buckets.Set
 	Events  *events.Log
 	Health  *health.Monitor
+	Jobs    *jobs.Scheduler
 	Logger  *slog.Logger
 	Clock   *siteclock.Clock // may be nil
 }

@@ -91,7 +91,7 @@ func (a *Service) eventFaults() []api.Fault {
 
 // undecided returns api.Conditions.Undecided.
 func (a *Service) undecided() []string {
-	ids := slices.Concat(a.opt.Scheduler.Undecided(), a.opt.Mirrors.Undecided(), a.opt.Standby.Undecided())
+	ids := slices.Concat(a.opt.Scheduler.Undecided(), a.opt.Mirrors.Undecided(), a.opt.Standby.Undecided(), a.undecidedJobs())
 	for _, url := range a.opt.Buckets.RulesUnknown() {
 		ids = append(ids, health.RuleProblem(url))
 	}

@@ -77,6 +77,7 @@ func (a collector) collect(out *scrape.Sink) {
 	a.collectHealth(out)
 	a.collectStandby(out)
 	a.collectCost(out)
+	a.collectJobs(out)
 	out.Gauge(descBuild, 1, a.opt.Version, runtime.Version())
 	status := api.Status{State: api.Serving}
 	a.opt.Fleet.Describe(&status)

@@ -357,6 +357,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#collection_failing
       - {alertname: IsergateCollectionFailing, eval_time: 40m, exp_alerts: []}
 
+  - name: JobFailing
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="job_failing",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateJobFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateJobFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: job_failing}
+            exp_annotations:
+              summary: A background job keeps failing in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#job_failing
+      - {alertname: IsergateJobFailing, eval_time: 40m, exp_alerts: []}
+
   - name: LimitNear
     interval: 1m
     input_series:

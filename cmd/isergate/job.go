@@ -1,0 +1,98 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/units"
+)
+
+// jobStates orders the list, the worst first.
+var jobStates = []api.JobState{api.JobFailing, api.JobRetrying, api.JobWaiting, api.JobRunning, api.JobIdle}
+
+func (c *cli) job() *cobra.Command {
+	var failing, all bool
+	list := &cobra.Command{
+		Use: "list [VOLUME]", Short: "List the background jobs of all nodes, or those of one volume", Args: cobra.MaximumNArgs(1),
+		Long: `List the background jobs of all nodes, or those of one volume, with the failing ones first.
+
+A job is idle, running, waiting for the end of an outage, retrying after a recent failure, or failing.
+A failing job has opened a problem. A job without a period runs when it has work.
+Volumes whose job is in the same state on the same node share a row, which shows the oldest times and one error.`,
+		Example: "  isergate job list --failing\n  isergate job list db",
+		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+			var volume api.Volume
+			if len(args) > 0 {
+				var err error
+				if volume, err = node.Volume(ctx, args[0]); err != nil {
+					return err
+				}
+			}
+			found, err := node.Jobs(ctx)
+			if err != nil {
+				return err
+			}
+			jobs := slices.DeleteFunc(itemsOf(c, found), func(j api.Job) bool {
+				return failing && j.Error == "" || volume.UUID != "" && j.VolumeUUID != volume.UUID
+			})
+			slices.SortStableFunc(jobs, func(a, b api.Job) int {
+				return cmp.Or(slices.Index(jobStates, a.State)-slices.Index(jobStates, b.State), cmp.Compare(a.Name, b.Name))
+			})
+			return c.print(jobs, func(w io.Writer) { c.printJobs(w, jobs, all) })
+		}),
+	}
+	list.Flags().BoolVar(&failing, "failing", false, "list only the jobs whose last run has failed")
+	list.Flags().BoolVar(&all, "all", false, "give each volume a row of its own")
+	return group("job", "Inspect background jobs", list)
+}
+
+// printJobs takes jobs that are ordered by state, name and node.
+func (c *cli) printJobs(w io.Writer, jobs []api.Job, eachVolume bool) {
+	row(w, "JOB", "SUBJECT", "NODE", "STATE", "PERIOD", "LAST SUCCESS", "FAILING SINCE", "ERROR")
+	for len(jobs) > 0 {
+		j, n := jobs[0], 1
+		sharesRow := func(x api.Job) bool {
+			return x.VolumeUUID != "" && x.Name == j.Name && x.Node == j.Node && x.State == j.State
+		}
+		for ; !eachVolume && j.VolumeUUID != "" && n < len(jobs) && sharesRow(jobs[n]); n++ {
+			j.LastSuccess, j.FailingSince = oldest(j.LastSuccess, jobs[n].LastSuccess), oldest(j.FailingSince, jobs[n].FailingSince)
+		}
+		subject, period := subjectOf(j), "-"
+		if jobs = jobs[n:]; n > 1 {
+			subject = fmt.Sprint(n, " volumes")
+		}
+		if j.PeriodSeconds > 0 {
+			period = units.FormatDuration(time.Duration(j.PeriodSeconds * float64(time.Second)))
+		}
+		row(w, j.Name, subject, c.nameOf(j.Node), j.State, period, when(&j.LastSuccess), when(&j.FailingSince), dash(printable(j.Error)))
+	}
+}
+
+// oldest ignores a zero time.
+func oldest(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func subjectOf(j api.Job) string {
+	switch {
+	case j.VolumeUUID != "":
+		return "volume " + cmp.Or(j.Volume, j.VolumeUUID)
+	case j.Mirror != "":
+		return "mirror " + j.Mirror
+	case j.Bucket != "":
+		return "bucket " + api.ReadableURLs(j.Bucket)
+	case j.Schedule != "":
+		return "schedule " + j.Schedule
+	}
+	return "-"
+}
