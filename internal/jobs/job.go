@@ -74,6 +74,10 @@ func (s Status) Undecided() bool {
 // ErrOverdue is the failure of a run that has taken longer than RunLimit, and is still going on.
 var ErrOverdue = errors.New("the run has not finished after 30 minutes")
 
+// ErrInconclusive is the result of a run that has not failed, but does not show that the job works.
+// It is no success, and a lasting failure outlasts it. Return it unwrapped.
+var ErrInconclusive = errors.New("the run was inconclusive")
+
 // RunLimit is the time after which a run is overdue, unless its kind is Long.
 const RunLimit = 30 * time.Minute
 

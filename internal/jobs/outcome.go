@@ -20,6 +20,11 @@ func (e *entry) recordLocked(err error, worked bool) {
 	if e.term.ctx.Err() != nil {
 		return
 	}
+	if err == ErrInconclusive {
+		if err, worked = nil, false; e.current().Lasting {
+			err = Wait(ErrInconclusive)
+		}
+	}
 	excused := err != nil && (isWaiting(err) || s.Excuse != nil && !Kinds[e.Name].Local && s.Excuse(e.term.subject, err))
 	s.mu.Lock()
 	before := e.status

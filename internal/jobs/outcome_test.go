@@ -102,6 +102,23 @@ func TestOutageNeitherOpensNorEndsAFailure(t *testing.T) {
 	})
 }
 
+func TestInconclusiveRunProvesNothing(t *testing.T) {
+	withTerm(t, func(t *testing.T, _ *Scheduler, term *Term) {
+		var task Task
+		term.Add(&task, Job{Name: ordinary, Next: func(now time.Time) time.Time { return now.Add(time.Hour) }})
+		_, _ = task.Record(errTest), task.Record(ErrInconclusive)
+		if st := task.Status(); st.Err != nil || !st.Succeeded.IsZero() {
+			t.Errorf("after a brief failure: %+v", st)
+		}
+		_ = task.Record(errTest)
+		time.Sleep(DefaultGrace)
+		_, _ = task.Record(errTest), task.Record(ErrInconclusive)
+		if st := task.Status(); st.Err != errTest || !st.Lasting {
+			t.Errorf("after a lasting failure: %+v", st)
+		}
+	})
+}
+
 func TestWaitCoversOnlyItsOwnError(t *testing.T) {
 	for err, want := range map[error]bool{
 		errTest: false, Wait(errTest): true, fmt.Errorf("a: %w", Wait(errTest)): true,
