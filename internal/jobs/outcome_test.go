@@ -184,3 +184,20 @@ func TestRecordedFailureIsRetried(t *testing.T) {
 		}
 	})
 }
+
+func TestJobIsUndecidedUntilItsOutcomeIsRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var task Task
+		var undecided atomic.Bool
+		s := &Scheduler{Excuse: func(Subject, error) bool {
+			undecided.Store(task.Status().Undecided())
+			return false
+		}}
+		term := s.Begin(t.Context(), Subject{})
+		defer term.End()
+		term.Add(&task, Job{Name: ordinary, Period: time.Hour, Run: func(context.Context) error { return errTest }})
+		if synctest.Wait(); !undecided.Load() {
+			t.Error("the job was decided between the end of its first run and the record of the failure")
+		}
+	})
+}

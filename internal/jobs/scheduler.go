@@ -165,14 +165,16 @@ func (e *entry) run(started time.Time) error {
 		defer overdue.Stop()
 	}
 	err := e.Run(e.term.ctx)
+	e.recording.Lock()
+	defer e.recording.Unlock()
+	e.recordLocked(err, true) // first, so that the job stays undecided until then
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	now := time.Now()
 	e.status.Started, e.rested = time.Time{}, now.Add(e.MinPause)
 	if e.Period > 0 {
 		e.due = now.Add(e.Period)
 	}
-	s.mu.Unlock()
-	e.record(err, true)
 	return err
 }
 
