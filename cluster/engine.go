@@ -126,7 +126,7 @@ func (m *Member) start(s store) (*engine, error) {
 		Stream: layer{e.stream, m.node, make(chan struct{}), m.Pace}, MaxPool: 3, MaxRPCsInFlight: 1, Timeout: m.opt.raftTimeout(), Logger: raftLogger(m.opt.Logger),
 	})
 	votes := abstainer{announcer{transport, e}, make(chan raft.RPC)}
-	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, snaps, votes); err != nil {
+	if e.raft, err = newRaft(m.opt.config(server), e, e.disk, watchedSnapshots{snaps, m}, votes); err != nil {
 		transport.Close()
 		return nil, fmt.Errorf("cluster: %s: %w; to rejoin, see \"isergate cluster leave\"", serverDir(m.opt.Dir, server), errors.Join(err, e.halted))
 	}
@@ -308,20 +308,3 @@ func (e *engine) emptied(last uint64) {
 		e.end(Stalled, fmt.Errorf("entries up to %d were replaced by a snapshot up to %d: restarting Raft", last, e.restored))
 	}
 }
-
-type snapshot struct{ *meta.Snapshot }
-
-// Persist implements raft.FSMSnapshot.
-func (s snapshot) Persist(sink raft.SnapshotSink) error {
-	text, err := s.Encode()
-	if err == nil {
-		_, err = sink.Write(text)
-	}
-	if err != nil {
-		return errors.Join(err, sink.Cancel())
-	}
-	return sink.Close()
-}
-
-// Release implements raft.FSMSnapshot.
-func (snapshot) Release() {}

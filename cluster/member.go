@@ -60,6 +60,7 @@ type Member struct {
 	silent     atomic.Pointer[silentSet]
 	lock       []byte // see lockName; nil if it is unknown
 
+	snapshotErr atomic.Pointer[error]  // see SnapshotError
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
 	unreachable atomic.Pointer[string] // see Status.Unreachable; nil while a leader is known

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"net"
@@ -11,7 +12,6 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/internal/sitesetup"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // renewEvery is the time between two looks at the certificates. It also bounds how long one stays
@@ -52,15 +52,13 @@ func (n *Node) secure(with tcpAPI) {
 	n.monitor.SetCertificates(with.validities())
 }
 
-// renewCertificates runs until the node stops. If a renewal keeps failing, credential_expiring opens.
-func (n *Node) renewCertificates() {
-	for backoff.Sleep(n.ctx, renewEvery) == nil {
-		was := n.secured.Load()
-		now, err := was.renewed(n.clock.Now())
-		changed := err == nil && (now.cert.Leaf != was.cert.Leaf || now.dashboardCert.Leaf != was.dashboardCert.Leaf)
-		if changed && n.secured.CompareAndSwap(was, &now) { // unless a reload came first
-			n.monitor.SetCertificates(now.validities())
-		}
+// renewCertificates leaves a failure to the problem credential_expiring.
+func (n *Node) renewCertificates(context.Context) {
+	was := n.secured.Load()
+	now, err := was.renewed(n.clock.Now())
+	changed := err == nil && (now.cert.Leaf != was.cert.Leaf || now.dashboardCert.Leaf != was.dashboardCert.Leaf)
+	if changed && n.secured.CompareAndSwap(was, &now) { // unless a reload came first
+		n.monitor.SetCertificates(now.validities())
 	}
 }
 

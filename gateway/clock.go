@@ -12,7 +12,6 @@ import (
 
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/siteclock"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
@@ -22,11 +21,11 @@ const (
 	askDateTimeout = 5 * time.Second
 )
 
-// watchClock compares the node's clock with those of its peers until it stops, and announces when it
-// differs from theirs or from the stores'.
-func (n *Node) watchClock() {
+// watchClock returns a tick that compares the node's clock with those of its peers, and announces when
+// it differs from theirs or from the stores'.
+func (n *Node) watchClock() func(context.Context) {
 	asked, announced := map[uuid.UUID]time.Time{}, ""
-	for backoff.Sleep(n.ctx, clockPoll) == nil {
+	return func(context.Context) {
 		n.askPeersForDates(asked)
 		text := n.monitor.NameNodes(describeDoubts(n.clock.Doubts()))
 		if text == "" && announced != "" {

@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -12,7 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/textfile"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -27,33 +29,32 @@ func (n *Node) isUnused() bool {
 }
 
 // checkEnrolment keeps an unused node that belongs in a cluster from passing for a healthy site of its
-// own. It returns the background work that remains.
-func (n *Node) checkEnrolment(ctx context.Context) func() {
-	switch {
-	case n.cfg.Cluster.Listen == "" || !n.isUnused():
-	case n.cfg.Cluster.TokenFile != "":
-		n.unjoined.Store(new(""))
-		n.events.Emit("info", "node_not_joined", uuid.Nil, "this node is joining its cluster")
-		return n.enrol
-	case n.wasRecordedAsMember(ctx):
-		return n.enrol
+// own. It reports whether the node is such a one.
+func (n *Node) checkEnrolment(ctx context.Context) bool {
+	if n.cfg.Cluster.Listen == "" || !n.isUnused() {
+		return false
+	} else if n.cfg.Cluster.TokenFile == "" {
+		return n.wasRecordedAsMember(ctx)
 	}
-	return func() {}
+	n.unjoined.Store(new(""))
+	n.events.Emit("info", "node_not_joined", uuid.Nil, "this node is joining its cluster")
+	return true
 }
 
 // enrol joins the cluster of cluster.token_file, if there is one. It ends the fault when the node is
 // used in another way.
 func (n *Node) enrol() {
 	retry := n.cfg.Cluster.TokenFile != ""
-	for pause := backoff.New(time.Second, 5*time.Second); n.isUnused(); {
-		if retry = retry && n.tryJoin(); pause.Wait(n.ctx) != nil {
-			return
+	n.term.Once(jobs.Job{Name: "cluster-join", MaxRetry: 5 * time.Second, Run: func(context.Context) error {
+		if retry = retry && n.isUnused() && n.tryJoin(); n.isUnused() {
+			return errors.New(cmp.Or(*n.unjoined.Load(), "this node is not a cluster member yet"))
 		}
-	}
-	if !cluster.WasMember(n.clusterDir()) { // a new member restarts
-		n.unjoined.Store(nil)
-		n.events.End("node_not_joined", uuid.Nil)
-	}
+		if !cluster.WasMember(n.clusterDir()) { // a new member restarts
+			n.unjoined.Store(nil)
+			n.events.End("node_not_joined", uuid.Nil)
+		}
+		return nil
+	}})
 }
 
 func (n *Node) reportUnjoined(why string) {

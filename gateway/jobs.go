@@ -1,24 +1,85 @@
 package gateway
 
 import (
+	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
+)
+
+const (
+	// filePoll is the time between two looks at the files that other code writes.
+	filePoll = 30 * time.Second
+	// diskStopTimeout keeps a hung disk from delaying a stop.
+	diskStopTimeout = 2 * time.Second
+	// bucketProbe is the time between two looks for emptied buckets. It is just under the minute after
+	// which an idle bucket would get a request anyway.
+	bucketProbe = 58 * time.Second
 )
 
 // volumeFaults are the errors of a volume whose state opens a problem.
 var volumeFaults = []error{cache.ErrOpening, cache.ErrStandby, cache.ErrFenced, cache.ErrDamaged, volumelog.ErrKeyMissing}
 
-// outageExplains reports whether a job's failure is the symptom of another problem: no quorum, a volume
-// that is not served, or the outage of a bucket or mirror that the job's subject depends on.
-func (n *Node) outageExplains(of jobs.Subject, err error) bool {
-	if n.member != nil && n.member.Ready() != nil {
+// schedule adds the node's own jobs.
+func (n *Node) schedule(log Output) {
+	n.term.Tick(renewEvery, n.renewCertificates)
+	n.term.Tick(clockPoll, n.watchClock())
+	n.term.Tick(outputPoll, n.watchOutputs(log))
+	n.term.Tick(bucketProbe, func(ctx context.Context) { n.engine.ProbeBuckets(ctx) })
+	n.term.Add(nil, jobs.Job{Name: "meter", Period: meterSaveEvery, Run: n.keepMeter})
+	n.scheduleTombstones()
+	n.buckets.Schedule(n.term, n.monitor.Coordinator)
+	n.monitor.Schedule(n.term, n.parts.Report.BuildOverview)
+	n.parts.Report.Schedule(n.term)
+	admin.ScheduleTokenUses(n.term, n.service)
+
+	n.parts.Report.ScheduleCharts(n.diskTerm, n.engine.CacheModelMisses)
+	n.diskTerm.Add(nil, jobs.Job{Name: "catalogue", Period: filePoll, First: filePoll, Run: func(context.Context) error { return n.file.Retry() }})
+	if n.member != nil {
+		n.term.Add(nil, jobs.Job{Name: "cluster-snapshots", Period: filePoll, First: filePoll, Run: func(context.Context) error { return n.member.Raft.SnapshotError() }})
+	}
+	if !n.machine.sharesProcess {
+		host.WatchFiles(n.term, &n.cfg, n.events)
+		n.term.Tick(time.Minute, func(context.Context) { host.CheckMemory(n.events, n.cfg.Memory) }) // a limit can change
+		host.WatchSpace(n.diskTerm, n.cfg.DataDir, vfs.OS().Free, n.events)
+		n.parts.Report.Machine.Schedule(n.diskTerm, &n.cfg)
+	}
+}
+
+// endJobs waits for the node's jobs, but only briefly for those that a hung disk can block.
+func (n *Node) endJobs() {
+	n.term.End()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		n.diskTerm.End()
+	}()
+	select {
+	case <-ended:
+	case <-time.After(diskStopTimeout):
+	}
+}
+
+// outageExplains reports whether a job's failure is the symptom of another problem: a full disk, no
+// quorum, a volume that is not served, or the outage of a bucket or mirror that the subject depends on.
+func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
+	diskFull := func(f api.Fault) bool { return f.Type == "disk_low" || f.Type == "journal_disk_full" }
+	if vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull) {
+		return true
+	} else if jobs.Kinds[name].Local {
+		return false
+	} else if n.member != nil && n.member.Ready() != nil {
 		return true
 	}
 	state, url := n.catalog.State(), of.Bucket

@@ -3,6 +3,8 @@ package gateway
 import (
 	"cmp"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/buckettest"
 )
 
 // jobCases holds, for each job, a function that makes its real work fail and returns the cure.
@@ -22,14 +25,16 @@ type jobCases map[jobs.Name]func(s *jobScene) (cure func())
 // jobScene is the world of one case. The job must fail at site, which start sets.
 type jobScene struct {
 	*simWorld
-	site *worldSite
-	node *simNode // the first
-	link *simLink // to the site's bucket
+	store objectstore.Bucket // of the site's bucket, if it is set before start
+	site  *worldSite
+	node  *simNode // the first
+	link  *simLink // to the site's bucket
 }
 
 // start installs a site with a master key, and without the scrub unless configure enables it.
 func (s *jobScene) start(nodes int, configure func(*config.Config)) *api.Client {
 	b := s.newBucket("first")
+	b.store = cmp.Or(s.store, b.store)
 	s.site = s.newSite("a", siteOptions{bucket: b, nodes: nodes, keys: []string{strings.Repeat("1", 64)}, configure: func(c *config.Config) {
 		if c.Scrub.Disabled = true; configure != nil {
 			configure(c)
@@ -99,4 +104,71 @@ func TestEveryJobReportsItsFailure(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The site has every protection on, so that each kind of job meets the outage.
+func TestOutageOpensOneProblem(t *testing.T) {
+	for name, fault := range map[string]error{"unreachable": errSimOutage, "denied": objectstore.ErrDenied} {
+		t.Run(name, func(t *testing.T) {
+			runWorld(t, 1, func(w *simWorld) {
+				t, ctx, s := w.t, w.t.Context(), &jobScene{simWorld: w, store: buckettest.NewLocked(1)}
+				c := s.start(1, func(c *config.Config) {
+					c.Scrub = config.Scrub{Interval: 5 * time.Minute}
+					c.GC.KeepTombstones, c.Cost.MonthlyBudget = 7*time.Minute, new(100.0)
+				})
+				d := worldDisk(s.node, api.CreateVolume{Encrypt: true, HistorySeconds: 120})
+				noError(t, errorOf(c.AddMirror(ctx, api.AddMirror{Name: "far", URL: w.newBucket("far").url})))
+				noError(t, errorOf(c.PublishSite(ctx, api.PublishSite{})))
+				s.upload(d, 'a')
+				s.upload(d, 'b')
+				s.link.intercept(func(objectstore.Op, string) error { return fault })
+				d.mustFill('c')
+				seen, waited := map[api.ProblemCode]bool{}, map[string]bool{}
+				watch := func(d time.Duration) (open []api.Problem) {
+					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
+						health, err := c.Health(ctx)
+						all, jobsErr := c.Jobs(ctx)
+						noError(t, cmp.Or(err, jobsErr))
+						open = those(health.Problems, func(p api.Problem) bool { return p.Severity != api.SeverityNotice })
+						for _, p := range open {
+							seen[p.Code] = true
+						}
+						for _, j := range those(all.Items, func(j api.Job) bool { return j.State == api.JobWaiting }) {
+							waited[j.Name] = true
+						}
+					}
+					return open
+				}
+				during := those(watch(8*time.Minute), func(p api.Problem) bool { return p.Code != api.ProblemStandbyBehind })
+				s.link.heal()
+				after := watch(4 * time.Minute)
+				// The standby and the mirror really lack data, until they have caught up.
+				delete(seen, api.ProblemStandbyBehind)
+				delete(seen, api.ProblemMirrorBehind)
+				if len(during) != 1 || len(after) > 0 || len(seen) != 1 || !seen[api.ProblemBucketUnreachable] || len(waited) < 2 {
+					t.Errorf("problems %v, with the waiting jobs %v\nduring the outage: %+v\nafterwards: %+v", seen, waited, during, after)
+				}
+			})
+		})
+	}
+}
+
+func TestJobProblemOutlastsRestart(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := &jobScene{simWorld: w}
+		cure := nodeJobCases["meter"](s)
+		s.await("meter", true)
+		problemStays(w.t, s.node.gateway(), "job_failing:meter", 20*time.Second)
+		noError(w.t, cmp.Or(s.node.stop(), s.node.start()))
+		problemStays(w.t, s.node.gateway(), "job_failing:meter", 3*time.Minute)
+		metrics := httptest.NewRecorder()
+		s.node.gateway().Metrics().ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		for _, want := range []string{`isergate_jobs_failing{name="meter"} 1`, `isergate_jobs_failing{name="charts"} 0`} {
+			if !strings.Contains(metrics.Body.String(), want) {
+				w.t.Errorf("the metrics lack %s", want)
+			}
+		}
+		cure()
+		s.await("meter", false)
+	})
 }

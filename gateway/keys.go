@@ -3,13 +3,12 @@ package gateway
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // loadKeys replaces the master keys. After an error the previous ones stay.
@@ -28,11 +27,13 @@ func (n *Node) reloadKeys(ctx context.Context) error { return n.loadKeys(ctx, n.
 // retryKeys repeats a key command that failed at the start. An outage of a key service must not
 // stop the volumes that are not encrypted.
 func (n *Node) retryKeys(cause error) {
-	n.events.Emit("error", "master_key_unavailable", uuid.Nil, fmt.Sprintf("%v; retrying; encrypted volumes stay locked on this node", cause))
-	for retry := backoff.New(time.Second, time.Minute); retry.Wait(n.ctx) == nil; {
-		if n.reloadKeys(n.ctx) == nil {
+	var task jobs.Task
+	n.term.Add(&task, jobs.Job{Name: "master-keys", Run: n.reloadKeys, Changed: func(err error) {
+		if err != nil {
+			n.events.Emit("error", "master_key_unavailable", uuid.Nil, fmt.Sprintf("%v; retrying; encrypted volumes stay locked on this node", err))
+		} else {
 			n.events.Emit("info", "master_key_available", uuid.Nil, "the master keys were loaded")
-			return
 		}
-	}
+	}})
+	_ = task.Record(cause) // it returns cause
 }

@@ -12,15 +12,10 @@ import (
 
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/meter"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
-const (
-	// meterSaveEvery bounds the counts that a crash loses.
-	meterSaveEvery = 10 * time.Minute
-	// meterSaveTimeout keeps a hung disk from delaying a stop.
-	meterSaveTimeout = 2 * time.Second
-)
+// meterSaveEvery bounds the counts that a crash loses.
+const meterSaveEvery = 10 * time.Minute
 
 func (n *Node) meterPath() string { return filepath.Join(n.cfg.DataDir, "meter.json.gz") }
 
@@ -42,30 +37,27 @@ func (n *Node) openMeter() *meter.Meter {
 	return m
 }
 
-// keepMeter saves the meter until the node stops.
-func (n *Node) keepMeter() {
-	for n.saveMeter(n.ctx); backoff.Sleep(n.ctx, meterSaveEvery) == nil; n.saveMeter(n.ctx) {
-		state := n.catalog.State()
-		listed := make(map[uuid.UUID]bool, len(state.Volumes))
-		for _, v := range state.Volumes {
-			listed[v.ID] = true
-		}
-		outdated := n.fleet.Ready() != nil
-		n.buckets.Meter.Prune(func(id uuid.UUID) bool { return outdated || listed[id] })
+// keepMeter prunes the counts of deleted volumes, and saves the meter.
+func (n *Node) keepMeter(ctx context.Context) error {
+	state := n.catalog.State()
+	listed := make(map[uuid.UUID]bool, len(state.Volumes))
+	for _, v := range state.Volumes {
+		listed[v.ID] = true
 	}
+	outdated := n.fleet.Ready() != nil
+	n.buckets.Meter.Prune(func(id uuid.UUID) bool { return outdated || listed[id] })
+	return n.saveMeter(ctx)
 }
 
-// saveMeter replaces the meter's file. It only logs a failure: the counts stay in memory for the
-// next attempt. If ctx ends first, the write continues.
-func (n *Node) saveMeter(ctx context.Context) {
+// saveMeter replaces the meter's file. If ctx ends first, the write continues.
+func (n *Node) saveMeter(ctx context.Context) error {
 	select {
 	case n.savingMeter <- struct{}{}:
 	case <-ctx.Done():
-		return
+		return ctx.Err()
 	}
-	done := make(chan struct{})
+	done := make(chan error, 1)
 	go func() {
-		defer close(done)
 		defer func() { <-n.savingMeter }()
 		data, err := n.buckets.Meter.Encode()
 		if err == nil {
@@ -74,12 +66,12 @@ func (n *Node) saveMeter(ctx context.Context) {
 				return err
 			})
 		}
-		if err != nil {
-			n.log.Warn("cannot save the meter", "err", err)
-		}
+		done <- err
 	}()
 	select {
-	case <-done:
+	case err := <-done:
+		return err
 	case <-ctx.Done():
+		return ctx.Err()
 	}
 }

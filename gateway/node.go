@@ -18,7 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
@@ -42,7 +41,6 @@ import (
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -90,6 +88,7 @@ type Node struct {
 	dirs     disks.Report
 	catalog  catalog.Store
 	own      catalog.Store  // the file in the data directory; the same as catalog on a standalone node
+	file     *catalog.File  // behind own
 	member   *member.Member // nil on a standalone node
 	buckets  *buckets.Set
 	fleet    *fleet.Fleet
@@ -127,6 +126,7 @@ type Node struct {
 	cancel     context.CancelFunc
 	jobs       *jobs.Scheduler // also of the engine, the volumes and the mirrors
 	term       *jobs.Term      // of the node's own jobs; it ends with ctx
+	diskTerm   *jobs.Term      // likewise, for those that a hung disk can block
 }
 
 var _ api.Service = (*Node)(nil)
@@ -144,7 +144,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.jobs = &jobs.Scheduler{Logger: o.Logger, Excuse: n.outageExplains}
-	n.term = n.jobs.Begin(n.ctx, jobs.Subject{})
+	n.term, n.diskTerm = n.jobs.Begin(n.ctx, jobs.Subject{}), n.jobs.Begin(n.ctx, jobs.Subject{})
 	defer func() {
 		if err != nil {
 			_ = n.Stop(context.WithoutCancel(ctx))
@@ -164,7 +164,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		return nil, err
 	}
 	if keysErr != nil {
-		n.background.Go(func() { n.retryKeys(keysErr) })
+		n.retryKeys(keysErr)
 	}
 	n.releaseOldLease(ctx)
 	mode, err := n.openMode(ctx)
@@ -189,35 +189,21 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 		return nil, err
 	}
 	n.warnAdvertisedWithoutRDMA()
-	joinCluster := n.checkEnrolment(ctx)
+	mustJoin := n.checkEnrolment(ctx)
 	if n.servers, err = startServers(n, mode.topology); err != nil {
 		return nil, err
 	}
 	n.served = true
-	n.background.Go(joinCluster)
-	n.background.Go(n.renewCertificates)
-	n.background.Go(n.watchClock)
-	n.watchOutputs(o.LogOutput)
+	if mustJoin {
+		n.enrol()
+	}
+	n.schedule(o.LogOutput)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
-	n.background.Go(func() { n.buckets.Watch(n.ctx, n.monitor.Coordinator) })
-	n.background.Go(n.probeBuckets)
-	n.background.Go(n.keepMeter)
-	n.background.Go(func() { n.parts.Report.KeepCost(n.ctx) })
-	n.background.Go(func() { n.parts.Report.RunCharts(n.ctx, n.engine.CacheModelMisses) })
-	n.background.Go(func() { n.parts.Report.KeepFaults(n.ctx) })
-	n.scheduleTombstones()
-	n.background.Go(func() { n.monitor.Run(n.ctx, n.parts.Report.BuildOverview) })
 	n.background.Go(func() { n.attached.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Snapshots.Scheduler.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Switchover.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Recovery.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
-	if !m.sharesProcess {
-		n.background.Go(func() { host.WatchFiles(n.ctx, &n.cfg, n.events) })
-		n.background.Go(func() { host.WatchMemory(n.ctx, n.events, n.cfg.Memory) })
-		go host.WatchSpace(n.ctx, n.cfg.DataDir, vfs.OS().Free, n.events) // the disk may hang
-		go n.parts.Report.Machine.Run(n.ctx, &n.cfg)                      // likewise
-	}
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)
 		n.background.Go(func() { n.super.RetryReady(n.ctx) })
@@ -248,11 +234,10 @@ func (n *Node) openDataDir() (err error) {
 	if text := n.cfg.MemoryWarning(); text != "" {
 		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
 	}
-	file, err := catalog.OpenFile(n.cfg.DataDir)
-	if err != nil {
+	if n.file, err = catalog.OpenFile(n.cfg.DataDir); err != nil {
 		return err
 	}
-	n.catalog = catalog.Shared(file)
+	n.catalog = catalog.Shared(n.file)
 	if err := n.checkWitness(); err != nil {
 		return err
 	}
@@ -365,7 +350,7 @@ func (n *Node) Stop(ctx context.Context) error {
 		errs = append(errs, n.member.Close())
 	}
 	n.background.Wait()
-	n.term.End()
+	n.endJobs()
 	if volumes != nil {
 		volumes.Wait()
 	}
@@ -388,8 +373,10 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 	n.saveLedger(ctx)
 	if n.served {
-		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), meterSaveTimeout)
-		n.saveMeter(saving)
+		saving, cancel := context.WithTimeout(context.WithoutCancel(ctx), diskStopTimeout)
+		if err := n.saveMeter(saving); err != nil {
+			n.log.Warn("cannot save the meter", "err", err)
+		}
 		cancel()
 	}
 	errs = append(errs, n.events.Close(ctx), n.disks.Close())
@@ -405,14 +392,4 @@ func (n *Node) Stop(ctx context.Context) error {
 		n.log.Info("gateway stopped", "took", took)
 	}
 	return err
-}
-
-// bucketProbe is just under the minute after which an idle bucket would get a request anyway.
-const bucketProbe = 58 * time.Second
-
-// probeBuckets looks for emptied buckets until the node stops.
-func (n *Node) probeBuckets() {
-	for backoff.Sleep(n.ctx, bucketProbe) == nil {
-		n.engine.ProbeBuckets(n.ctx)
-	}
 }

@@ -1,13 +1,12 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // outputPoll is the time between two checks of the outputs.
@@ -29,9 +28,9 @@ type output struct {
 	severity, failing, works string
 }
 
-// watchOutputs counts the dropped records, and announces the start and the end of each fault until
-// the node stops. log may be nil.
-func (n *Node) watchOutputs(log Output) {
+// watchOutputs counts the dropped records, and returns a tick that announces the start and the end
+// of each fault. log may be nil.
+func (n *Node) watchOutputs(log Output) func(context.Context) {
 	outputs := []output{
 		{n.audit, "audit", "the audit log", "warning", "audit_log_failing", "audit_log_works"},
 		{n.events, "events", "the event file", "warning", "event_file_failing", "event_file_works"},
@@ -45,19 +44,17 @@ func (n *Node) watchOutputs(log Output) {
 			ConstLabels: prometheus.Labels{"output": o.label},
 		}, func() float64 { return float64(o.Dropped()) }))
 	}
-	n.background.Go(func() {
-		failing := make([]bool, len(outputs))
-		for backoff.Sleep(n.ctx, outputPoll) == nil {
-			n.audit.Retry()
-			for i, o := range outputs {
-				err := o.Fault()
-				if err != nil && !failing[i] {
-					n.events.Emit(o.severity, o.failing, uuid.Nil, fmt.Sprintf("%s cannot be written: %v", o.name, err))
-				} else if err == nil && failing[i] {
-					n.events.Emit("info", o.works, uuid.Nil, fmt.Sprintf("%s is being written again; records lost since the start: %d", o.name, o.Dropped()))
-				}
-				failing[i] = err != nil
+	failing := make([]bool, len(outputs))
+	return func(context.Context) {
+		n.audit.Retry()
+		for i, o := range outputs {
+			err := o.Fault()
+			if err != nil && !failing[i] {
+				n.events.Emit(o.severity, o.failing, uuid.Nil, fmt.Sprintf("%s cannot be written: %v", o.name, err))
+			} else if err == nil && failing[i] {
+				n.events.Emit("info", o.works, uuid.Nil, fmt.Sprintf("%s is being written again; records lost since the start: %d", o.name, o.Dropped()))
 			}
+			failing[i] = err != nil
 		}
-	})
+	}
 }

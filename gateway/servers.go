@@ -131,7 +131,6 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 			}
 		})
 	}
-	s.running.Go(func() { admin.StoreTokenUses(ctx, n.service) })
 
 	if n.cfg.Dashboard.Listen != "" {
 		listeners, err := s.listenDashboard(n.cfg.Dashboard)

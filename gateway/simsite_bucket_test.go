@@ -156,7 +156,14 @@ func (p *simProcess) openBucket(_ context.Context, url string, _ objectstore.Opt
 	if !ok {
 		return nil, fmt.Errorf("%w: no simulated bucket has the URL %s", objectstore.ErrInvalid, url)
 	}
-	return simStore{p.node.site.link(b.(*simBucket)), p}, nil
+	store := simStore{p.node.site.link(b.(*simBucket)), p}
+	if locker, ok := store.bucket.store.(objectstore.Locker); ok {
+		return struct {
+			simStore
+			objectstore.Locker
+		}{store, locker}, nil
+	}
+	return store, nil
 }
 
 // request applies a request halfway through its round trip. Its delay and its fate are a hash of

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -39,6 +40,14 @@ func (t simTurn) mirrorExcuse() string {
 		return "a standby does not mirror"
 	}
 	return ""
+}
+
+// siteExcuse returns the first excuse of any volume or its mirror.
+func (t simTurn) siteExcuse() (excuse string) {
+	for _, t.c = range t.site.copies {
+		excuse = cmp.Or(excuse, either(t.c.isMirrored(), t.mirrorExcuse(), t.volumeExcuse()))
+	}
+	return excuse
 }
 
 func (t simTurn) problemExcuse(p api.Problem) string {

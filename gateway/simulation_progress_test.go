@@ -144,7 +144,7 @@ func (t simTurn) demandProgress() {
 	if t.isCluster() {
 		t.demandOfEach("a volume has all its replicas", simTurn.volumeExcuse, simTurn.hasAllReplicas)
 	}
-	t.demandHealth()
+	t.demand("no job is failing or overdue", cmp.Or(t.demandHealth(), t.siteExcuse()), simTurn.jobsWork)
 	t.demand("the site comes to rest", "", simTurn.rests)
 }
 
@@ -247,9 +247,8 @@ func (t simTurn) hasAllReplicas() error {
 }
 
 // demandHealth waits until no problem is open without an excuse. The check counts as made only if
-// health is then green.
-func (t simTurn) demandHealth() {
-	var excuse string
+// health is then green. It returns the excuse.
+func (t simTurn) demandHealth() (excuse string) {
 	check := func(t simTurn) error {
 		health, err := t.api.Health(t.ctx)
 		var open []string
@@ -277,6 +276,21 @@ func (t simTurn) demandHealth() {
 	}
 	t.await("every problem has a cause", check)
 	t.demand("health is green", excuse, check)
+	return excuse
+}
+
+// jobsWork is stricter than health: it also refuses a job that still retries, or waits for an outage.
+func (t simTurn) jobsWork() error {
+	all, err := t.api.Jobs(t.ctx)
+	if err == nil && (len(all.Items) == 0 || len(all.Unreachable) > 0) {
+		return fmt.Errorf("the list of jobs is incomplete: %s", briefly(all))
+	}
+	for _, j := range all.Items {
+		if since := cmp.Or(j.RunningSince, j.NextRun); j.Error != "" || !since.IsZero() && time.Since(since) > time.Minute {
+			err = errors.Join(err, fmt.Errorf("%+v", j))
+		}
+	}
+	return err
 }
 
 // rests fails while an idle volume keeps changing its owner or writing to its log.

@@ -45,7 +45,7 @@ Volumes whose job is in the same state on the same node share a row, which shows
 			slices.SortStableFunc(jobs, func(a, b api.Job) int {
 				return cmp.Or(slices.Index(jobStates, a.State)-slices.Index(jobStates, b.State), cmp.Compare(a.Name, b.Name))
 			})
-			return c.print(jobs, func(w io.Writer) { c.printJobs(w, jobs, all) })
+			return c.print(jobs, func(w io.Writer) { printJobRows(w, jobs, c.nameOf, all) })
 		}),
 	}
 	list.Flags().BoolVar(&failing, "failing", false, "list only the jobs whose last run has failed")
@@ -53,8 +53,8 @@ Volumes whose job is in the same state on the same node share a row, which shows
 	return group("job", "Inspect background jobs", list)
 }
 
-// printJobs takes jobs that are ordered by state, name and node.
-func (c *cli) printJobs(w io.Writer, jobs []api.Job, eachVolume bool) {
+// printJobRows takes jobs that are ordered by state, name and node.
+func printJobRows(w io.Writer, jobs []api.Job, nodeName func(id string) string, eachVolume bool) {
 	row(w, "JOB", "SUBJECT", "NODE", "STATE", "PERIOD", "LAST SUCCESS", "FAILING SINCE", "ERROR")
 	for len(jobs) > 0 {
 		j, n := jobs[0], 1
@@ -71,7 +71,7 @@ func (c *cli) printJobs(w io.Writer, jobs []api.Job, eachVolume bool) {
 		if j.PeriodSeconds > 0 {
 			period = units.FormatDuration(time.Duration(j.PeriodSeconds * float64(time.Second)))
 		}
-		row(w, j.Name, subject, c.nameOf(j.Node), j.State, period, when(&j.LastSuccess), when(&j.FailingSince), dash(printable(j.Error)))
+		row(w, j.Name, subject, nodeName(j.Node), j.State, period, when(&j.LastSuccess), when(&j.FailingSince), dash(printable(j.Error)))
 	}
 }
 

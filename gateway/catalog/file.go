@@ -209,6 +209,7 @@ type File struct {
 	current, previous written
 	last              []byte // the change between the two
 	failed            error  // set once the outcome of a change is unknown
+	unwritable        bool   // the last change could not be stored
 }
 
 // OpenFile opens the catalogue in dir, or makes an empty one with a new node identity if there is none.
@@ -304,7 +305,7 @@ func (f *File) replaceLocked(d *delta) error {
 	if err == nil {
 		err = f.keepPrevious()
 	}
-	if err != nil {
+	if f.unwritable = err != nil; err != nil {
 		_ = f.fs.Remove(f.staged()) // otherwise the next start does
 		return fmt.Errorf("catalog: change not made: %w", err)
 	}
@@ -342,6 +343,19 @@ func (f *File) refresh() error {
 	defer f.mu.Unlock()
 	f.undoLocked()
 	return f.failed
+}
+
+// Retry finds out whether changes can be stored again. If the last one could not, it stores a change
+// without effect, and returns its error. Otherwise it writes nothing.
+func (f *File) Retry() error {
+	f.mu.Lock()
+	works := f.failed == nil && !f.unwritable
+	f.mu.Unlock()
+	if works {
+		return nil
+	}
+	_, err := f.commit(func(*State) error { return nil })
+	return err
 }
 
 // keepPrevious makes previousName a hard link to the current catalogue, if there is one.

@@ -12,7 +12,7 @@ import (
 // A job runs when it is raised, when its Period has passed, or when Next says so. After a failure it
 // is retried, with delays that double from Retry to MaxRetry.
 type Job struct {
-	// Name is a key of Kinds. A job without one is not listed, and must not fail.
+	// Name is a key of Kinds. A job without one is not listed, so it must not fail in silence.
 	Name Name
 	// Run does the work. It returns nil only if nothing is left undone that this node should do.
 	// Its context ends with the term.

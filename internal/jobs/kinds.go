@@ -17,7 +17,7 @@ type Kind struct {
 	Grace time.Duration
 	// Long exempts the job from RunLimit, because its time grows with the amount of data.
 	Long bool
-	// Local means that the job only writes this node's own files, so no outage excuses a failure.
+	// Local means that the job needs neither a bucket nor a quorum, as when it writes a file of the node.
 	Local bool
 }
 
@@ -30,7 +30,18 @@ const (
 // Kinds lists every job. TestEveryJobReportsItsFailure in package gateway needs a case for each.
 var Kinds = map[Name]Kind{
 	// The node and its buckets.
-	"tombstone-expiry": {Purpose: "deletes the tombstones that purges have left in the buckets", Long: true},
+	"catalogue":         {Purpose: "stores the node's catalogue again after a failed change", Local: true},
+	"charts":            {Purpose: "stores the charts", Problem: "node_impaired:charts_failing", Grace: 30 * time.Second, Local: true},
+	"cluster-join":      {Purpose: "makes a new node a member of its cluster", Problem: "node_impaired:node_not_joined", Grace: NoGrace},
+	"cluster-snapshots": {Purpose: "checks that the node stores snapshots of the cluster's state", Local: true},
+	"cost-estimate":     {Purpose: "estimates the monthly cost for the budget"},
+	"health-records":    {Purpose: "stores the node's problems and lost writes", Local: true},
+	"lock-check":        {Purpose: "finds out when the locks of a bucket's objects end", Long: true},
+	"lock-extension":    {Purpose: "extends the locks of a bucket's objects", Problem: "node_impaired:locks_ending", Grace: NoGrace, Long: true},
+	"master-keys":       {Purpose: "repeats the key command", Problem: "node_impaired:master_key_unavailable", Grace: NoGrace, Local: true},
+	"meter":             {Purpose: "stores the counts for the cost estimate", Local: true},
+	"token-use":         {Purpose: "records when each token was last used"},
+	"tombstone-expiry":  {Purpose: "deletes the tombstones that purges have left in the buckets", Long: true},
 
 	// The engine's work on a volume.
 

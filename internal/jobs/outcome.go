@@ -25,7 +25,7 @@ func (e *entry) recordLocked(err error, worked bool) {
 			err = Wait(ErrInconclusive)
 		}
 	}
-	excused := err != nil && (isWaiting(err) || s.Excuse != nil && !Kinds[e.Name].Local && s.Excuse(e.term.subject, err))
+	excused := err != nil && (isWaiting(err) || s.Excuse != nil && s.Excuse(e.Name, e.term.subject, err))
 	s.mu.Lock()
 	before := e.status
 	if err == nil {

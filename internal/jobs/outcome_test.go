@@ -12,10 +12,10 @@ import (
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
-const ordinary, long, local Name = "ordinary", "long", "local"
+const ordinary, long Name = "ordinary", "long"
 
 func init() {
-	Kinds[ordinary], Kinds[long], Kinds[local] = Kind{}, Kind{Long: true}, Kind{Local: true}
+	Kinds[ordinary], Kinds[long] = Kind{}, Kind{Long: true}
 }
 
 // faulty is a job that fails on request, beside an outage that comes and goes.
@@ -27,11 +27,11 @@ type faulty struct {
 	opened, ended atomic.Int32
 }
 
-func newFaulty(t *testing.T, s *Scheduler, term *Term, name Name) *faulty {
+func newFaulty(t *testing.T, s *Scheduler, term *Term) *faulty {
 	f := &faulty{t: t, s: s}
-	s.Excuse = func(Subject, error) bool { return f.outage.Load() }
+	s.Excuse = func(Name, Subject, error) bool { return f.outage.Load() }
 	term.Add(&f.Task, Job{
-		Name: name, Period: 10 * time.Second,
+		Name: ordinary, Period: 10 * time.Second,
 		Run: func(context.Context) error {
 			if f.fails.Load() {
 				return errTest
@@ -64,7 +64,7 @@ func (f *faulty) after(d time.Duration, fails, outage bool, opened, ended int32)
 
 func TestOnlyALastingFailureIsReported(t *testing.T) {
 	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
-		f, began := newFaulty(t, s, term, ordinary), time.Now()
+		f, began := newFaulty(t, s, term), time.Now()
 		f.after(time.Second, false, false, 0, 0)
 		if st := f.after(55*time.Second, true, false, 0, 0); st.Err != errTest || st.Waiting || !st.Succeeded.Equal(began) {
 			t.Errorf("%+v", st)
@@ -85,7 +85,7 @@ func TestOnlyALastingFailureIsReported(t *testing.T) {
 
 func TestOutageNeitherOpensNorEndsAFailure(t *testing.T) {
 	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
-		f := newFaulty(t, s, term, ordinary)
+		f := newFaulty(t, s, term)
 		f.after(50*time.Second, true, false, 0, 0)
 		if st := f.after(time.Hour, true, true, 0, 0); !st.Waiting || !st.Undecided() {
 			t.Errorf("%+v", st)
@@ -96,9 +96,6 @@ func TestOutageNeitherOpensNorEndsAFailure(t *testing.T) {
 		if f.after(time.Minute, false, true, 1, 1).Undecided() {
 			t.Error("a success decides nothing")
 		}
-	})
-	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
-		newFaulty(t, s, term, local).after(2*time.Minute, true, true, 1, 0)
 	})
 }
 
@@ -133,7 +130,7 @@ func TestWaitCoversOnlyItsOwnError(t *testing.T) {
 func TestRunThatHangsIsOverdue(t *testing.T) {
 	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
 		var outage atomic.Bool
-		s.Excuse = func(Subject, error) bool { return outage.Load() }
+		s.Excuse = func(Name, Subject, error) bool { return outage.Load() }
 		for _, name := range []Name{ordinary, long} {
 			term.Once(Job{Name: name, Run: func(ctx context.Context) error { return backoff.Sleep(ctx, 3*RunLimit) }})
 		}

@@ -15,9 +15,9 @@ import (
 // run, because they may wait for each other.
 type Scheduler struct {
 	Logger *slog.Logger
-	// Excuse reports whether a failure is the symptom of a known outage. It is called with no lock
-	// of this package held, but for that which orders the job's outcomes.
-	Excuse func(Subject, error) bool
+	// Excuse reports whether a failure is the symptom of a known outage. It must not call
+	// Task.Record.
+	Excuse func(Name, Subject, error) bool
 
 	mu      sync.Mutex // guards the sets, and the state of all terms and entries
 	listed  map[*entry]bool

@@ -64,7 +64,7 @@ func (a *Service) bundleFiles() []bundleFile {
 		profileFile("goroutine"), profileFile("heap"),
 		jsonFile("status", a.Status), jsonFile("overview", a.Overview), jsonFile("problems", a.Health), jsonFile("cluster", a.Cluster),
 		jsonFile("volumes", router{a}.Volumes), jsonFile("targets", a.Targets), jsonFile("sessions", a.ClusterSessions),
-		jsonFile("schedules", a.Schedules), jsonFile("upgrade", a.Upgrade),
+		jsonFile("schedules", a.Schedules), jsonFile("upgrade", a.Upgrade), jsonFile("jobs", a.Jobs),
 		jsonFile("events", func(ctx context.Context) (api.Gathered[api.Event], error) { return a.ClusterEvents(ctx, "") }),
 		{"config.yaml", func(ctx context.Context, w io.Writer) error {
 			c, err := a.NodeConfig(ctx)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // A token's last use is stored at a check, once the stored time is useResolution old.
@@ -55,23 +55,22 @@ func (u *tokenUses) forgetRevoked(tokens []catalog.Token) {
 	})
 }
 
-// StoreTokenUses stores the last use of tokens in the catalogue, until ctx ends.
-func StoreTokenUses(ctx context.Context, a *Service) {
-	for backoff.Sleep(ctx, useCheckInterval) == nil {
+// ScheduleTokenUses adds the job that stores the last use of tokens in the catalogue.
+func ScheduleTokenUses(term *jobs.Term, a *Service) {
+	term.Add(nil, jobs.Job{Name: "token-use", Period: useCheckInterval, First: useCheckInterval, Run: func(context.Context) error {
 		state := a.opt.Catalog.State()
 		a.uses.forgetRevoked(state.Tokens)
 		if !slices.ContainsFunc(state.Tokens, a.uses.due) || rules.Require(&state, rules.TokenRecords) != nil {
-			continue
+			return nil
 		}
-		if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+		_, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 			for i, t := range s.Tokens {
 				if a.uses.due(t) {
 					s.Tokens[i].LastUsed = a.uses.latest(t)
 				}
 			}
 			return nil
-		}); err != nil && ctx.Err() == nil {
-			a.opt.Logger.Info("cannot store the last use of tokens; retrying", "err", err)
-		}
-	}
+		})
+		return err
+	}})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/reserve"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -187,27 +188,20 @@ type outage struct {
 	answers   time.Time // when it was first found without trouble after that; zero: it was not
 }
 
-// Watch announces outages until ctx ends. It probes idle buckets while coordinator returns true.
-func (b *Set) Watch(ctx context.Context, coordinator func() bool) {
-	var safety sync.WaitGroup
-	defer safety.Wait()
-	safety.Go(func() { b.watchSafety(ctx, coordinator) })
-	safety.Go(func() { b.watchLocks(ctx, coordinator) })
-	tick := time.NewTicker(outagePoll)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			if coordinator() {
-				b.ProbeIdle(ctx, now)
-			}
-			b.reattach(ctx, now)
-			b.ProbeTroubled(ctx, now)
-			b.AnnounceOutages(now)
+// Schedule announces outages, and watches the buckets' rules and locks. It probes idle buckets while
+// coordinator returns true.
+func (b *Set) Schedule(term *jobs.Term, coordinator func() bool) {
+	term.Tick(retentionRetry, func(ctx context.Context) { b.checkSafety(ctx, coordinator) })
+	b.watchLocks(term, coordinator)
+	term.Tick(outagePoll, func(ctx context.Context) {
+		now := time.Now()
+		if coordinator() {
+			b.ProbeIdle(ctx, now)
 		}
-	}
+		b.reattach(ctx, now)
+		b.ProbeTroubled(ctx, now)
+		b.AnnounceOutages(now)
+	})
 }
 
 // ProbeTroubled asks the buckets that did not answer and of which nobody asked anything since: an idle node

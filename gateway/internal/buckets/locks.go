@@ -1,6 +1,7 @@
 package buckets
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,9 +14,9 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
@@ -31,9 +32,7 @@ type lockState struct {
 	read     bool // settings is valid
 	survey   lockSurvey
 	nextPass time.Time
-	err      error // of the last check
-	failing  time.Time
-	decided  bool // a check has ended
+	job      *jobs.Task
 }
 
 // lockStates holds a lockState for each watched bucket, by URL.
@@ -60,34 +59,32 @@ func (p *lockStates) set(url string, result *lockState) {
 	}
 }
 
-// watchLocks runs maintainLocks for each bucket and mirror until ctx ends, while this node is the
-// coordinator of a site that is not a standby.
-func (b *Set) watchLocks(ctx context.Context, coordinator func() bool) {
-	running := map[string]func(){} // stops a bucket's goroutine, and waits for it
-	for ctx.Err() == nil {
-		var wanted []string
-		if backoff.Sleep(ctx, locksPoll) == nil && coordinator() {
-			wanted = b.lockableURLs()
-		}
-		for url, stop := range running {
-			if !slices.Contains(wanted, url) {
-				stop()
-				delete(running, url)
-			}
-		}
-		for _, url := range wanted {
-			if running[url] == nil {
-				b.lockStates.set(url, new(lockState))
-				ctx, cancel := context.WithCancel(meter.WithJob(ctx, meter.Lock))
-				var done sync.WaitGroup
-				done.Go(func() { b.maintainLocks(ctx, url) })
-				running[url] = func() { cancel(); done.Wait(); b.lockStates.set(url, nil) }
-			}
-		}
+// watchLocks keeps a job for each bucket and mirror, while this node is the coordinator of a site that
+// is not a standby.
+func (b *Set) watchLocks(term *jobs.Term, coordinator func() bool) {
+	name := jobs.Name("lock-check")
+	if b.config.ExtendLocks {
+		name = "lock-extension"
 	}
-	for _, stop := range running {
-		stop()
+	urls := func() []string {
+		if !coordinator() {
+			return nil
+		}
+		return b.lockableURLs()
 	}
+	jobs.Each(term, locksPoll, urls, func(url string) *jobs.Term {
+		of, p := term.For(jobs.Subject{Bucket: url}), lockState{job: new(jobs.Task)}
+		b.lockStates.set(url, &p)
+		of.Defer(func() { b.lockStates.set(url, nil) })
+		of.Add(p.job, jobs.Job{Name: name, Period: retentionValid, Retry: locksRetry, MaxRetry: locksRetry, Run: func(ctx context.Context) error {
+			err := b.checkLocks(meter.WithJob(ctx, meter.Lock), url, &p)
+			if b.lockStates.set(url, &p); err != nil && b.config.ExtendLocks && mayPass(err) {
+				return jobs.Wait(err) // lockFaults tells when the locks are in danger
+			}
+			return cmp.Or(err, p.survey.refused)
+		}})
+		return of
+	})
 }
 
 func (b *Set) lockableURLs() (urls []string) {
@@ -103,21 +100,6 @@ func (b *Set) lockableURLs() (urls []string) {
 		wanted[m.URL] = true
 	}
 	return slices.Sorted(maps.Keys(wanted))
-}
-
-func (b *Set) maintainLocks(ctx context.Context, url string) {
-	var p lockState
-	for wait := time.Duration(0); backoff.Sleep(ctx, wait) == nil; {
-		wait, p.err, p.decided = retentionValid, b.checkLocks(ctx, url, &p), true
-		if p.err == nil {
-			p.failing = time.Time{}
-		} else if wait = locksRetry; p.failing.IsZero() {
-			p.failing = time.Now()
-		}
-		if ctx.Err() == nil {
-			b.lockStates.set(url, &p)
-		}
-	}
 }
 
 // checkLocks reads the bucket's settings, and makes a pass if one is due.
@@ -227,12 +209,13 @@ func (b *Set) lockFaults() (faults []api.Fault) {
 		p := known[url]
 		mayBeLocked = mayBeLocked || !p.read || p.settings.LockDays > 0
 		endsSoon := p.survey.objects > 0 && LockEndsSoon(p.settings, p.survey.firstEnd, p.survey.clock.Now())
-		unknown := p.survey.objects == 0 && time.Since(p.failing) > failingAfter
-		stuck := p.err != nil && (!mayPass(p.err) || unknown)
+		job := p.job.Status()
+		unknown := p.survey.objects == 0 && time.Since(job.Since) > failingAfter
+		stuck := job.Err != nil && (!mayPass(job.Err) || unknown)
 		if !extend && endsSoon {
 			faults = append(faults, api.Fault{Type: "locks_not_extended", Bucket: url, Text: p.describeLocks(extend)})
 		} else if extend && (endsSoon || stuck || p.survey.refused != nil) {
-			faults = append(faults, api.Fault{Type: "locks_ending", Bucket: url, Text: p.describeLocks(extend) + p.cause(url)})
+			faults = append(faults, api.Fault{Type: "locks_ending", Bucket: url, Text: p.describeLocks(extend) + describeCause(url, cmp.Or(job.Err, p.survey.refused))})
 		}
 	}
 	if extend && !mayBeLocked {
@@ -244,12 +227,8 @@ func (b *Set) lockFaults() (faults []api.Fault) {
 	return faults
 }
 
-// cause leaves out the store's own words, which may quote a mirror's access key.
-func (p *lockState) cause(url string) string {
-	err := p.err
-	if err == nil {
-		err = p.survey.refused
-	}
+// describeCause leaves out the store's own words, which may quote a mirror's access key.
+func describeCause(url string, err error) string {
 	switch {
 	case err == nil:
 		return ""
@@ -269,7 +248,7 @@ func (b *Set) LocksUnknown() (urls []string) {
 		urls = b.lockableURLs()
 	}
 	for url, p := range b.lockStates.all() {
-		if !p.decided {
+		if job := p.job.Status(); job.Succeeded.IsZero() && job.Err == nil {
 			urls = append(urls, url)
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/buckettest"
@@ -43,11 +43,9 @@ func runLocks(t *testing.T, days int, extend bool, test func(r *lockRig)) {
 		r.OpenWith(func(context.Context, string, objectstore.Options) (objectstore.Bucket, error) { return r.store, nil })
 		r.coordinator.Store(true)
 		r.put("site/record/a", "volumes/a")
-		ctx, cancel := context.WithCancel(t.Context())
-		var watcher sync.WaitGroup
-		defer watcher.Wait()
-		defer cancel()
-		watcher.Go(func() { r.watchLocks(ctx, r.coordinator.Load) })
+		term := (&jobs.Scheduler{Logger: quiet}).Begin(t.Context(), jobs.Subject{})
+		defer term.End()
+		r.watchLocks(term, r.coordinator.Load)
 		test(r)
 	})
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -60,19 +59,17 @@ func (a *archived) recheck(ctx context.Context, bucket objectstore.Bucket) {
 	}
 }
 
-// watchSafety keeps Faults current on an idle site too, until ctx ends. Only the coordinator looks
-// for new rules, once a node has read them.
-func (b *Set) watchSafety(ctx context.Context, coordinator func() bool) {
-	for backoff.Sleep(ctx, retentionRetry) == nil {
-		for url, a := range b.all() {
-			if !a.usable() || !b.used(url) {
-				continue
-			}
-			if a.retention.unsafe.Load() != nil || !a.retention.read.Load() || coordinator() {
-				a.retention.detect(ctx, a.raw)
-			}
-			a.health.archived.recheck(ctx, a.seen)
+// checkSafety keeps Faults current on an idle site too. Only the coordinator looks for new rules, once
+// a node has read them.
+func (b *Set) checkSafety(ctx context.Context, coordinator func() bool) {
+	for url, a := range b.all() {
+		if !a.usable() || !b.used(url) {
+			continue
 		}
+		if a.retention.unsafe.Load() != nil || !a.retention.read.Load() || coordinator() {
+			a.retention.detect(ctx, a.raw)
+		}
+		a.health.archived.recheck(ctx, a.seen)
 	}
 }
 

@@ -12,14 +12,15 @@ import (
 	"sync"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // file is a Store in the data directory: one JSON object of strings, replaced atomically. Changes
 // take effect in memory and are saved afterwards, so that a full or hung disk can still be reported.
 type file struct {
-	path    string
-	changed chan struct{} // asks for a save
-	saving  chan struct{} // held during one
+	path   string
+	saver  jobs.Task
+	saving chan struct{} // held during one
 
 	mu      sync.Mutex // guards what follows
 	records map[string]string
@@ -28,7 +29,7 @@ type file struct {
 
 // openFile returns an empty store together with the error if the file is unreadable.
 func openFile(path string) (*file, error) {
-	f := &file{path: path, changed: make(chan struct{}, 1), saving: make(chan struct{}, 1), records: map[string]string{}}
+	f := &file{path: path, saving: make(chan struct{}, 1), records: map[string]string{}}
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return f, nil
@@ -76,10 +77,7 @@ func (f *file) edit(change func(map[string]string)) {
 	defer f.mu.Unlock()
 	change(f.records)
 	f.unsaved = true
-	select {
-	case f.changed <- struct{}{}:
-	default:
-	}
+	f.saver.Raise()
 }
 
 // save makes all earlier changes durable. If ctx ends first, the write continues.

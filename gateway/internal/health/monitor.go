@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -65,7 +65,7 @@ type Monitor struct {
 // sighting is the time for which this process has found a problem in every evaluation.
 type sighting struct{ first, last time.Time }
 
-// New returns a monitor that does no background work before Run.
+// New returns a monitor that does no background work before Schedule.
 func New(o Options) *Monitor {
 	if o.Members == nil {
 		o.Members = func() (map[uuid.UUID]bool, bool) { return nil, true }
@@ -155,15 +155,15 @@ func (m *Monitor) opened(id string) *openRecord {
 	return nil
 }
 
-// Run maintains the ledger until ctx ends. overview must pass its result through Judge.
-func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Overview) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { m.keepSaved(ctx) })
-	running.Go(func() { m.keepCommitted(ctx) })
+// Schedule maintains the ledger during a term. overview must pass its result through Judge.
+func (m *Monitor) Schedule(term *jobs.Term, overview func(context.Context) api.Overview) {
 	ledger := m.opt.Ledger
-	shared, own := m.announcer(ledger.shared, openPrefix), m.announcer(ledger.own, ownPrefix)
-	for pause := evaluateEvery; backoff.Sleep(ctx, pause) == nil; {
+	term.Add(&ledger.own.saver, jobs.Job{Name: "health-records", Run: ledger.Save})
+	if ledger.shared != Store(ledger.own) {
+		term.Tick(tickInterval, m.keepCommitted())
+	}
+	shared, own, due := m.announcer(ledger.shared, openPrefix), m.announcer(ledger.own, ownPrefix), time.Now().Add(evaluateEvery)
+	term.Add(nil, jobs.Job{Next: func(time.Time) time.Time { return due }, Run: func(ctx context.Context) error {
 		var o api.Overview
 		_, quorum := m.opt.Members()
 		coordinator := m.Coordinator()
@@ -172,7 +172,6 @@ func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Ov
 			records = ledger.shared.Records("")
 			o = overview(ctx)
 		}
-		pause = evaluateEvery + time.Duration(len(o.Volumes))*evaluatePerVolume
 		cutOff := slices.DeleteFunc(slices.Clone(o.Problems), func(p api.Problem) bool { return p.Code != api.ProblemNoQuorum })
 		own.step(ctx, time.Now(), cutOff)
 		if coordinator && len(cutOff) == 0 {
@@ -181,41 +180,28 @@ func (m *Monitor) Run(ctx context.Context, overview func(context.Context) api.Ov
 		} else {
 			clear(shared.changing)
 		}
-	}
+		due = time.Now().Add(evaluateEvery + time.Duration(len(o.Volumes))*evaluatePerVolume)
+		return nil // a failed delivery is webhook_failing, and a failed commit no_quorum
+	}})
 }
 
-// keepSaved writes the node's file after each change.
-func (m *Monitor) keepSaved(ctx context.Context) {
-	for own := m.opt.Ledger.own; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-own.changed:
-		}
-		pause := backoff.New(time.Second, time.Minute)
-		for err := own.save(ctx); err != nil && ctx.Err() == nil; err = own.save(ctx) {
-			m.opt.Logger.Warn("cannot save the health records", "err", err)
-			_ = pause.Wait(ctx) // the loop checks ctx
-		}
-	}
-}
-
-// keepCommitted watches the members, and commits this node's name and records to the cluster.
-func (m *Monitor) keepCommitted(ctx context.Context) {
+// keepCommitted returns a tick that watches the members, and commits this node's name and records to
+// the cluster.
+func (m *Monitor) keepCommitted() func(context.Context) {
 	var before map[uuid.UUID]bool
-	for m.opt.Ledger.shared != Store(m.opt.Ledger.own) && backoff.Sleep(ctx, tickInterval) == nil {
+	return func(ctx context.Context) {
 		m.loadNames()
 		alive, quorum := m.opt.Members()
 		if !quorum {
-			continue
+			return
 		}
 		m.watchNodes(before, alive)
 		before = alive
-		bounded, cancel := context.WithTimeout(ctx, commitTimeout)
-		if err := m.opt.Ledger.commit(bounded); err == nil { // otherwise the next tick retries
-			m.register(bounded)
+		ctx, cancel := context.WithTimeout(ctx, commitTimeout)
+		defer cancel()
+		if err := m.opt.Ledger.commit(ctx); err == nil { // otherwise the next tick retries
+			m.register(ctx)
 		}
-		cancel()
 	}
 }
 

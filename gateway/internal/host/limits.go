@@ -21,7 +21,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // What the system lets the process have, against what it needs.
@@ -79,12 +79,10 @@ type fileWatch struct {
 	last  time.Time // when that was found last
 }
 
-// WatchFiles announces when the portals have no descriptors left, and when they have again, until ctx ends.
-func WatchFiles(ctx context.Context, c *config.Config, log *events.Log) {
+// WatchFiles announces when the portals have no descriptors left, and when they have again.
+func WatchFiles(term *jobs.Term, c *config.Config, log *events.Log) {
 	var w fileWatch
-	for backoff.Sleep(ctx, filesPoll) == nil {
-		announceFiles(log, &w, probeFiles(PortalFiles(c, FileLimit())), time.Now())
-	}
+	term.Tick(filesPoll, func(context.Context) { announceFiles(log, &w, probeFiles(PortalFiles(c, FileLimit())), time.Now()) })
 }
 
 var errOnlyReserve = fmt.Errorf("%w, except for a reserve", syscall.EMFILE)
@@ -177,13 +175,6 @@ func machineMemory() int64 {
 func CheckMemory(log *events.Log, configured units.Size) {
 	limit, by := memoryLimit(os.DirFS("/"), "self", machineMemory())
 	warnOfMemory(log, configured, limit, by)
-}
-
-// WatchMemory repeats CheckMemory until ctx ends, because a limit can change at run time.
-func WatchMemory(ctx context.Context, log *events.Log, configured units.Size) {
-	for backoff.Sleep(ctx, time.Minute) == nil {
-		CheckMemory(log, configured)
-	}
 }
 
 // warnOfMemory begins or ends the fault of a limit below the configured memory.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -38,19 +38,17 @@ func (s *Sampler) Latest() *api.Resources {
 	return nil
 }
 
-// Run takes samples until ctx ends. It does not return while a disk hangs.
-func (s *Sampler) Run(ctx context.Context, c *config.Config) {
+// Schedule takes samples during a term, whose end then waits for a disk that hangs.
+func (s *Sampler) Schedule(term *jobs.Term, c *config.Config) {
 	m := machine{proc: procfs.DefaultMountPoint}
-	s.run(ctx, func() api.Resources { return m.measure(c) })
+	s.schedule(term, func() api.Resources { return m.measure(c) })
 }
 
-func (s *Sampler) run(ctx context.Context, measure func() api.Resources) {
-	for {
+func (s *Sampler) schedule(term *jobs.Term, measure func() api.Resources) {
+	term.Add(nil, jobs.Job{Period: sampleInterval, Run: func(context.Context) error {
 		s.latest.Store(&sample{measure(), time.Now()})
-		if backoff.Sleep(ctx, sampleInterval) != nil {
-			return
-		}
-	}
+		return nil
+	}})
 }
 
 // machine remembers the CPU seconds of the previous measurement.

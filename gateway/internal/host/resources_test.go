@@ -10,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 func TestMeasureMemoryAndCPU(t *testing.T) {
@@ -55,7 +56,7 @@ func TestSamplerWithHungDisk(t *testing.T) {
 		var s Sampler
 		results := make(chan api.Resources)
 		defer close(results)
-		go s.run(t.Context(), func() api.Resources { return <-results })
+		s.schedule(new(jobs.Scheduler).Begin(t.Context(), jobs.Subject{}), func() api.Resources { return <-results })
 		for cpus := 1; cpus <= 2; cpus++ {
 			time.Sleep(sampleMaxAge)
 			if r := s.Latest(); r != nil {

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -334,6 +335,20 @@ var problemCases = []struct {
 		return g, func() {
 			for i := range 60 { // to below 90% of the limit
 				g.run("snapshot", "delete", fmt.Sprint("crash@s", i))
+			}
+		}
+	}},
+	{code: api.ProblemJobFailing, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		g.stop()
+		meter := g.data() + "/meter.json.gz"
+		if err := errors.Join(os.Remove(meter), os.Mkdir(meter, 0o700)); err != nil {
+			s.Fatal(err)
+		}
+		return g.start(), func() {
+			wantWords(s.T, g.run("job", "list", "--failing"), "meter", "failing", meter)
+			if err := os.Remove(meter); err != nil {
+				s.Fatal(err)
 			}
 		}
 	}},

@@ -3,11 +3,14 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
@@ -16,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/scrape"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -23,69 +27,69 @@ const (
 	chartLevel       = 5               // the format level that has chart files
 	chartCopyDelay   = 2 * time.Second // lets the other nodes write the same minute
 	chartCopyTimeout = 5 * time.Second // for each node and minute
-	chartStopTimeout = 2 * time.Second // the disk may hang
-	chartFailures    = 2               // in a row are a lasting fault
 	maxChartEvents   = 300
 )
 
 func (a *Service) recordsCharts() bool { return a.opt.Catalog.State().Level >= chartLevel }
 
-// RunCharts stores this node's charts and copies those of the others, until ctx ends.
-func (a *Service) RunCharts(ctx context.Context, modelMisses func() readcache.ModelMisses) {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		a.keepCharts(ctx, modelMisses)
-	}()
-	<-ctx.Done()
-	select {
-	case <-done:
-	case <-time.After(chartStopTimeout):
-	}
-}
-
-func (a *Service) keepCharts(ctx context.Context, modelMisses func() readcache.ModelMisses) {
-	if err := a.charts.Load(); err != nil {
-		a.opt.Logger.Warn("cannot read all charts", "err", err)
-	}
+// ScheduleCharts stores this node's charts after each minute, and copies those of the others. The end
+// of the term stores the partial minute.
+func (a *Service) ScheduleCharts(term *jobs.Term, modelMisses func() readcache.ModelMisses) {
 	var counted readcache.ModelMisses
-	for recorder, failures := a.opt.Volumes.Charts(), 0; ctx.Err() == nil; {
-		minute := time.Now().Truncate(charts.Step)
-		_ = backoff.Sleep(ctx, time.Until(minute.Add(charts.Step))) // a stop stores the partial minute
+	var minute, due time.Time // due is monotonic, so that a step of the clock delays nothing
+	nextMinute := func() {
+		now := time.Now()
+		minute = now.Truncate(charts.Step)
+		due = now.Add(minute.Add(charts.Step).Sub(now))
+	}
+	recorder := a.opt.Volumes.Charts()
+	store := func(ctx context.Context) error {
+		defer nextMinute()
 		var site charts.Values
 		for i, total := range modelMisses() {
 			site[charts.ModelMisses+i], counted[i] = float32(total-counted[i]), total
 		}
 		if recorder.Add(charts.Site, site); !a.recordsCharts() {
 			recorder.Discard()
-			continue
+			return nil
 		}
-		if err := a.charts.Flush(recorder, minute); err == nil {
-			if a.chartsStored.Store(true); failures >= chartFailures {
-				a.opt.Events.Emit("info", "charts_work", uuid.Nil, "the charts are stored again")
-			}
-			failures = 0
-		} else if failures++; failures < chartFailures {
-			a.opt.Logger.Warn("cannot store the charts", "err", err)
-		} else if failures == chartFailures {
-			a.opt.Events.Emit("warning", "charts_failing", uuid.Nil, "cannot store the charts; retrying every minute: "+err.Error())
-		}
-		a.copyCharts(ctx)
+		return cmp.Or(a.charts.Flush(recorder, minute), a.copyCharts(ctx))
 	}
+	announce := func(err error) {
+		if err != nil {
+			a.opt.Events.Emit("warning", "charts_failing", uuid.Nil, "cannot store the charts; retrying every minute: "+err.Error())
+		} else {
+			a.opt.Events.Emit("info", "charts_work", uuid.Nil, "the charts are stored again")
+		}
+	}
+	term.Once(jobs.Job{Run: func(ctx context.Context) error {
+		if err := a.charts.Load(); err != nil {
+			a.opt.Logger.Warn("cannot read all charts", "err", err)
+		}
+		nextMinute()
+		term.Defer(func() { _ = store(ctx) }) // the node is stopping
+		next := func(time.Time) time.Time { return due }
+		term.Add(nil, jobs.Job{Name: "charts", Period: charts.Step, Next: next, MaxRetry: time.Second, Run: store, Changed: announce})
+		return nil
+	}})
 }
 
-func (a *Service) copyCharts(ctx context.Context) {
+// copyCharts returns only a failure of this node's own disk.
+func (a *Service) copyCharts(ctx context.Context) (failed error) {
 	others := a.opt.Fleet.OnlinePeers()
 	if len(others) == 0 || backoff.Sleep(ctx, chartCopyDelay) != nil {
-		return
+		return nil
 	}
 	for _, node := range others {
 		ctx, cancel := context.WithTimeout(ctx, chartCopyTimeout)
-		if err := a.charts.CopyFrom(ctx, a.opt.Fleet.AtNode(node)); err != nil {
+		if err := a.charts.CopyFrom(ctx, a.opt.Fleet.AtNode(node)); errors.As(err, new(*fs.PathError)) {
+			failed = err
+		} else if err != nil {
 			a.opt.Logger.Debug("cannot copy charts; retrying in a minute", "node", node, "err", err)
 		}
 		cancel()
 	}
+	return failed
 }
 
 // chartSpace records the site's stored size, if every owner has reported.

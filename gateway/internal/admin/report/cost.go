@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -15,15 +16,15 @@ import (
 	"github.com/isergate/isergate/gateway/internal/cost"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
 	// estimateEvery paces the estimates for the budget, and the readings that stand in for a failed node.
 	estimateEvery = 10 * time.Minute
-	// costPoll is how soon a reload is noticed, and an incomplete estimate repeated.
+	// costPoll is how soon a reload is noticed.
 	costPoll = 10 * time.Second
 	// keepReading is how long the last reading of an unreachable or removed node matters.
 	keepReading = 30 * 24 * time.Hour
@@ -50,33 +51,42 @@ func (a *Service) Cost(ctx context.Context) (api.Cost, error) {
 	return a.estimate(in, unreachable), nil
 }
 
-// KeepCost reads the other nodes' meters, and estimates for the budget, until ctx ends.
-func (a *Service) KeepCost(ctx context.Context) {
-	defer a.costs.listings.stop()
-	var due time.Time
-	var prices config.Cost
-	for retry := backoff.New(costPoll, estimateEvery); backoff.Sleep(ctx, costPoll) == nil; {
-		if time.Now().Before(due) && prices == a.opt.Prices() {
-			continue
+// Schedule adds the jobs that keep the estimate for the budget and the stored faults current.
+func (a *Service) Schedule(term *jobs.Term) {
+	term.Tick(faultsEvery, a.keepFaults())
+	term.Defer(a.costs.listings.stop)
+	var estimate jobs.Task
+	term.Add(&estimate, jobs.Job{Name: "cost-estimate", Period: estimateEvery, First: costPoll, Retry: 2 * costPoll, MaxRetry: estimateEvery, Run: a.keepCost})
+	prices := a.opt.Prices()
+	term.Tick(costPoll, func(context.Context) {
+		if now := a.opt.Prices(); now != prices {
+			prices = now
+			estimate.Retry()
 		}
-		due, prices = time.Now().Add(estimateEvery), a.opt.Prices()
-		budgeted := a.budget().Amount > 0
-		if !budgeted && len(a.opt.Fleet.Peers()) == 0 {
-			continue
-		}
-		in, unreachable := a.gather(ctx)
-		if !budgeted {
-			continue
-		}
-		if a.opt.Health.Coordinator() {
-			in.Listing = a.refreshListing(ctx, in.Listing, false)
-		}
-		if a.estimate(in, unreachable); a.budget().Complete {
-			retry.Reset()
-		} else {
-			due = time.Now().Add(retry.Next())
+	})
+}
+
+// keepCost reads the other nodes' meters, and estimates for the budget.
+func (a *Service) keepCost(ctx context.Context) error {
+	budgeted := a.budget().Amount > 0
+	if !budgeted && len(a.opt.Fleet.Peers()) == 0 {
+		return nil
+	}
+	in, unreachable := a.gather(ctx)
+	if !budgeted {
+		return nil
+	}
+	if a.opt.Health.Coordinator() {
+		in.Listing = a.refreshListing(ctx, in.Listing, false)
+	}
+	if a.estimate(in, unreachable); a.budget().Complete {
+		return nil
+	} else if a.opt.Health.Coordinator() {
+		if err := a.checkUnlisted(ctx, in); err != nil {
+			return err
 		}
 	}
+	return jobs.Wait(errors.New("the estimate lacks the counts of a node, or the listing of a bucket"))
 }
 
 // peerMeter is a node's reading, or the traffic of a node that has no meter.

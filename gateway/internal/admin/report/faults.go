@@ -11,7 +11,6 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 const (
@@ -20,15 +19,15 @@ const (
 	rereadEvery = time.Minute // an object that was archived
 )
 
-// KeepFaults stores the faults that only a rare request reveals, so that they outlast a restart or
-// failover, and drops each on evidence of its end. It returns when ctx ends.
-func (a *Service) KeepFaults(ctx context.Context) {
+// keepFaults returns a tick that stores the faults which only a rare request reveals, so that they
+// outlast a restart or failover, and drops each on evidence of its end.
+func (a *Service) keepFaults() func(context.Context) {
 	var before map[string]bool
 	nextRead := map[string]time.Time{} // by bucket
-	for backoff.Sleep(ctx, faultsEvery) == nil {
+	return func(ctx context.Context) {
 		state := a.opt.Catalog.State()
 		if state.Level < faultLevel || a.opt.Fleet.Ready() != nil {
-			continue
+			return
 		}
 		current := slices.DeleteFunc(slices.Concat(a.eventFaults(), a.opt.Buckets.Faults()), func(f api.Fault) bool {
 			return f.Type != "collection_failing" && f.Type != "objects_archived"
@@ -97,9 +96,6 @@ func (a *Service) undecided() []string {
 	}
 	for _, url := range a.opt.Buckets.LocksUnknown() {
 		ids = append(ids, slices.DeleteFunc(health.LockProblems(url), func(id string) bool { return !a.opt.Health.IsOpen(id) })...)
-	}
-	if !a.chartsStored.Load() {
-		ids = append(ids, string(api.ProblemNodeImpaired)+":charts_failing")
 	}
 	if id := string(api.ProblemCollectionFailing); a.opt.Catalog.State().Level < faultLevel && a.opt.Health.IsOpen(id) {
 		for _, v := range a.opt.Volumes.All() {

@@ -2,6 +2,7 @@ package report
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -173,6 +174,27 @@ func (a *Service) listBuckets(ctx context.Context, state *catalog.State, urls []
 	})
 	out.Time = time.Now().UTC()
 	return out
+}
+
+// checkUnlisted asks the buckets whose last listing has failed for one key, and returns a refusal. The
+// listing's own error may be an hour old, and an outage has a problem of its own.
+func (a *Service) checkUnlisted(ctx context.Context, in cost.Input) error {
+	ctx, cancel := context.WithTimeout(meter.WithJob(ctx, meter.Listing), pageTimeout)
+	defer cancel()
+	for _, url := range cost.Buckets(in.State, in.Home) {
+		if in.Listing == nil || in.Listing.Bytes[url] != nil {
+			continue
+		}
+		b, err := a.opt.Buckets.OpenApart(ctx, url)
+		if err == nil {
+			_, err = b.List(ctx, "", "", 1)
+			_ = b.Close() // nothing was written
+		}
+		if objectstore.Classify(err) == objectstore.ClassDenied {
+			return fmt.Errorf("cannot list bucket %s: %w", api.ReadableURLs(url), err)
+		}
+	}
+	return nil
 }
 
 // listBucket uses connections of its own, so that it neither delays uploads nor counts as an outage.

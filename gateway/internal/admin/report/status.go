@@ -5,7 +5,6 @@ import (
 	"context"
 	"path/filepath"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -61,8 +60,6 @@ type Service struct {
 	charts   *charts.Store
 	costs    costState
 	logins   paths.Tracker
-
-	chartsStored atomic.Bool // since the start
 }
 
 // Init must precede all other calls.

@@ -1,0 +1,39 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func TestJobList(t *testing.T) {
+	s := startShell(t)
+	s.ok("job list", "LAST SUCCESS", "meter", "10m")
+	s.ok("job list -o json", `"name": "meter"`, `"purpose": "stores the counts`)
+	s.ok("job list --failing -o json", "[]")
+	s.exits(exitFailed, "job list nothing", "nothing")
+}
+
+func TestVolumesShareARowOfJobs(t *testing.T) {
+	early := time.Date(2026, 1, 2, 3, 4, 5, 0, time.Local)
+	jobs := []api.Job{
+		{Name: "scrub", Volume: "a", VolumeUUID: "1", State: api.JobFailing, FailingSince: early, Error: "no\x1b[2J\n"},
+		{Name: "scrub", Volume: "b", VolumeUUID: "2", State: api.JobIdle, LastSuccess: early.Add(time.Hour)},
+		{Name: "scrub", Volume: "c", VolumeUUID: "3", State: api.JobIdle, LastSuccess: early},
+		{Name: "scrub", Volume: "d", VolumeUUID: "4", State: api.JobIdle},
+	}
+	print := func(eachVolume bool) string {
+		var out strings.Builder
+		printJobRows(&out, jobs, func(string) string { return "n1" }, eachVolume)
+		return out.String()
+	}
+	got := print(false)
+	if !strings.Contains(got, "scrub\t3 volumes\tn1\tidle\t-\t2026-01-02 03:04:05\t-\t-\n") || !strings.Contains(got, "volume a\tn1\tfailing") || strings.Contains(got, "\x1b") {
+		t.Errorf("%q", got)
+	}
+	if got = print(true); strings.Count(got, "\n") != 5 {
+		t.Errorf("%q", got)
+	}
+}
