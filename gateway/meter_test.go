@@ -371,7 +371,7 @@ func TestMeterFileMayFail(t *testing.T) {
 		time.Sleep(meterSaveEvery)
 		s.node.crash()
 		s.restart()
-		if n := puts(); n < 50 || !strings.Contains(worldOf(t).logs(), `msg="job keeps failing" at=`) {
+		if n := puts(); n < 50 || !strings.Contains(worldOf(t).logs(), "job=meter err=") {
 			t.Errorf("%d PUTs after a failed save and a crash", n)
 		}
 		noError(t, s.node.stop())
