@@ -42,6 +42,9 @@ func (n *Node) schedule(log Output) {
 	n.buckets.Schedule(n.term, n.monitor.Coordinator)
 	n.monitor.Schedule(n.term, n.parts.Report.BuildOverview)
 	n.parts.Report.Schedule(n.term)
+	n.attached.Schedule(n.term)
+	n.parts.Snapshots.Scheduler.Schedule(n.term)
+	n.parts.Recovery.Schedule(n.term)
 	admin.ScheduleTokenUses(n.term, n.service)
 
 	n.parts.Report.ScheduleCharts(n.diskTerm, n.engine.CacheModelMisses)
@@ -75,11 +78,13 @@ func (n *Node) endJobs() {
 // quorum, a volume that is not served, or the outage of a bucket or mirror that the subject depends on.
 func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
 	diskFull := func(f api.Fault) bool { return f.Type == "disk_low" || f.Type == "journal_disk_full" }
-	if vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull) {
+	if of.Schedule != "" {
+		return false // snapshots are missing, whatever the cause
+	} else if vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull) {
 		return true
 	} else if jobs.Kinds[name].Local {
 		return false
-	} else if n.member != nil && n.member.Ready() != nil {
+	} else if n.member != nil && (n.member.Ready() != nil || api.ReasonOf(err) == api.ReasonNoQuorum) {
 		return true
 	}
 	state, url := n.catalog.State(), of.Bucket

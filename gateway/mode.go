@@ -78,7 +78,7 @@ func (n *Node) openMember(ctx context.Context) (m mode, err error) {
 		start: func(context.Context) error {
 			n.volumes.Load().Reconcile() // publishes the targets; volumes follow once there is quorum
 			n.member.GuardForwarded(n.front.AdmitForwarded)
-			n.member.Run(n.ctx, n.volumes.Load(), n.front.Server, func(ctx context.Context) {
+			n.member.Run(n.ctx, n.jobs, n.volumes.Load(), n.front.Server, func(ctx context.Context) {
 				if n.cfg.Cluster.Witness {
 					n.background.Go(n.confirmWitness)
 				}

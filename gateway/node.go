@@ -199,10 +199,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	}
 	n.schedule(o.LogOutput)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
-	n.background.Go(func() { n.attached.Run(n.ctx) })
-	n.background.Go(func() { n.parts.Snapshots.Scheduler.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Switchover.Run(n.ctx) })
-	n.background.Go(func() { n.parts.Recovery.Run(n.ctx) })
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)
@@ -263,7 +260,7 @@ func (n *Node) openDataDir() (err error) {
 func (n *Node) wire(m mode) (err error) {
 	n.clock.Await(n.member != nil)
 	n.newMonitor()
-	n.attached = attach.New(n.catalog, n.events.Emit, n.log)
+	n.attached = attach.New(n.catalog, n.events.Emit)
 	if n.front, err = frontend.New(frontend.Options{
 		Config: &n.cfg, Open: n.open, Paths: m.paths, Attachments: n.attached, PausedSince: m.pausedSince,
 		Regions: append(m.regions, n.engine.Regions()...), Events: n.events, Registerer: n.registry, Logger: n.log,
@@ -276,7 +273,7 @@ func (n *Node) wire(m mode) (err error) {
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
 		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.cfg.DeletionDelay, Clock: n.clock,
-		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log,
+		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log, Jobs: n.jobs,
 	})
 	n.volumes.Store(volumes)
 	n.fleet = &fleet.Fleet{Topology: m.topology, Self: n.catalog.State().Node}

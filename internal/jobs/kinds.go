@@ -46,6 +46,18 @@ var Kinds = map[Name]Kind{
 	// The engine's work on a volume.
 
 	// The gateway's work on volumes and snapshots.
+	"attachment-save": {Purpose: "records which disk each initiator expects at a reused LUN"},
+	"clone-cleanup":   {Purpose: "removes an unfinished clone from its bucket", Long: true},
+	"clone-flatten":   {Purpose: "flattens a clone that has many ancestors", Long: true},
+	"pin-release":     {Purpose: "releases the snapshots of purged clones", Long: true},
+	"recovery-check":  {Purpose: "checks that volumes can be restored, and records the results", Long: true},
+	"replica-cleanup": {Purpose: "frees the journal space of volumes that left this node while it was down", Local: true},
+	"snapshot-open":   {Purpose: "opens a mapped snapshot", Problem: "volume_not_served:snapshot", Grace: NoGrace, Long: true},
+	// The grace period keeps a start or a failover from being reported.
+	"snapshot-schedule":   {Purpose: "takes and expires the snapshots of a schedule", Problem: "schedule_failing:", Grace: 30 * time.Second},
+	"trash-countdown":     {Purpose: "counts down the time until deleted volumes are purged"},
+	"volume-housekeeping": {Purpose: "cleans up after interrupted snapshots, clones and imports, and applies deferred changes of history"},
+	"volume-reconcile":    {Purpose: "opens, changes and deletes a volume to match the catalogue", Long: true},
 
 	// Mirrors and standby sites.
 }

@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"sync"
 	"time"
@@ -19,8 +18,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/iser/scsi"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // maxRemembered bounds the memory of a node. Beyond it, the older half is dropped.
@@ -28,10 +27,9 @@ const maxRemembered = 65536
 
 // Tracker holds the attachments of all LUNs. Methods may be called concurrently.
 type Tracker struct {
-	store catalog.Store
-	emit  func(severity, kind string, volume uuid.UUID, text string)
-	log   *slog.Logger
-	kick  chan struct{} // wakes Run
+	store  catalog.Store
+	emit   func(severity, kind string, volume uuid.UUID, text string)
+	saving jobs.Task
 
 	mu        sync.Mutex     // guards what follows
 	published *catalog.State // the catalogue that Reconcile saw last
@@ -58,9 +56,9 @@ type memo struct {
 }
 
 // New returns a Tracker that reports refusals to emit.
-func New(store catalog.Store, emit func(severity, kind string, volume uuid.UUID, text string), log *slog.Logger) *Tracker {
+func New(store catalog.Store, emit func(severity, kind string, volume uuid.UUID, text string)) *Tracker {
 	return &Tracker{
-		store: store, emit: emit, log: log, kick: make(chan struct{}, 1),
+		store: store, emit: emit,
 		published: new(catalog.State), view: view{new(catalog.State)}, memory: map[key]memo{},
 	}
 }
@@ -71,19 +69,12 @@ func (t *Tracker) Reconcile(state *catalog.State) {
 	defer t.mu.Unlock()
 	t.published = state
 	t.adoptLocked(view{state})
-	t.wake()
+	t.saving.Raise()
 }
 
 func (t *Tracker) adoptLocked(v view) {
 	if v.Revision >= t.view.Revision {
 		t.view = v
-	}
-}
-
-func (t *Tracker) wake() {
-	select {
-	case t.kick <- struct{}{}:
-	default:
 	}
 }
 
@@ -95,23 +86,18 @@ func (t *Tracker) LUN(target string, number uint16) scsi.AttachTracker {
 	return mapping{t, at, t.published.DiskAt(at)}
 }
 
-// Run saves what a change of the LUN map has made worth saving, and retries failed saves, until
-// ctx ends.
-func (t *Tracker) Run(ctx context.Context) {
-	for pause := backoff.New(100*time.Millisecond, 10*time.Second); ctx.Err() == nil; {
+// Schedule adds the job that saves what a change of the LUN map has made worth saving, and what a
+// command has failed to save.
+func (t *Tracker) Schedule(term *jobs.Term) {
+	term.Add(&t.saving, jobs.Job{Name: "attachment-save", Retry: 100 * time.Millisecond, MaxRetry: 10 * time.Second, Run: func(context.Context) error {
 		t.mu.Lock()
 		due := len(t.dueLocked(t.view)) > 0
 		t.mu.Unlock()
-		if due && t.sync() != nil {
-			_ = pause.Wait(ctx) // the loop checks ctx
-			continue
+		if !due {
+			return nil
 		}
-		pause.Reset()
-		select {
-		case <-ctx.Done():
-		case <-t.kick:
-		}
-	}
+		return t.sync()
+	}})
 }
 
 // recorded returns the disk that the catalogue lists for a port.
@@ -280,10 +266,8 @@ func (m mapping) Attach(ctx context.Context, n scsi.Nexus) {
 		return
 	}
 	scsi.WillWait(ctx)
-	if err := t.sync(); err != nil {
-		t.log.Warn("cannot record that an initiator has attached a reused LUN; retrying",
-			"initiator", n.InitiatorName, "target", m.at.Target, "lun", m.at.Number, "err", err)
-		t.wake()
+	if t.sync() != nil {
+		t.saving.Raise()
 	}
 }
 
@@ -295,7 +279,7 @@ func (m mapping) Refused(n scsi.Nexus) {
 	m.seenLocked(exact, t.view.original(m.at, uuid.Nil)) // it is not new when it reconnects
 	state := t.view.State
 	t.mu.Unlock()
-	t.wake()
+	t.saving.Raise()
 	var volume uuid.UUID
 	if target := state.Target(m.at.Target); target != nil && target.LUN(m.at.Number) != nil {
 		volume = target.LUN(m.at.Number).Volume

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"log/slog"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -79,7 +79,7 @@ func (s *site) remap(disk uuid.UUID, nodes ...*Tracker) {
 
 // node starts a node that remembers nothing.
 func (s *site) node() *Tracker {
-	n := New(s, func(string, string, uuid.UUID, string) {}, slog.New(slog.DiscardHandler))
+	n := New(s, func(string, string, uuid.UUID, string) {})
 	state := s.State()
 	n.Reconcile(&state)
 	return n
@@ -202,7 +202,7 @@ func TestAttachmentIsSavedOnceTheCatalogueWorks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t, meta.LevelFormat4)
 		node := s.node()
-		go node.Run(t.Context())
+		node.Schedule(new(jobs.Scheduler).Begin(t.Context(), jobs.Subject{}))
 		s.remap(y, node)
 		scan(node, linux(1))
 		s.remap(z, node)

@@ -25,6 +25,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -71,6 +72,8 @@ type Member struct {
 	prober     *cluster.Prober
 	pauses     *pauseDetector
 	background sync.WaitGroup
+	term       *jobs.Term // set by Run
+	dropping   jobs.Task  // retries dropStale
 
 	current atomic.Bool // the Raft state is recent, and includes the standalone volumes
 	ready   atomic.Bool // and it has been applied
@@ -123,11 +126,12 @@ func Open(o Options) (*Member, error) {
 
 // Run starts applying committed cluster state to the volumes and the iSCSI server, until ctx ends.
 // prepare is called once, when the state is current and before any volume is opened.
-func (m *Member) Run(ctx context.Context, volumes *volume.Set, server *iscsi.Server, prepare func(context.Context)) {
-	m.volumes = volumes
+func (m *Member) Run(ctx context.Context, scheduler *jobs.Scheduler, volumes *volume.Set, server *iscsi.Server, prepare func(context.Context)) {
+	m.volumes, m.term = volumes, scheduler.Begin(ctx, jobs.Subject{})
+	m.term.Add(&m.dropping, jobs.Job{Name: "replica-cleanup", Run: m.dropStale})
 	m.background.Go(m.executeForwarded)
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
-	m.background.Go(func() { m.watchSessions(ctx, server) })
+	m.watchSessions(server)
 	m.background.Go(func() { m.recordStarts(ctx) })
 	m.Raft.WatchNeeds(needs{m})
 }
@@ -165,6 +169,9 @@ func (m *Member) Close() error {
 	}
 	err := errors.Join(m.replicator.Close(), m.Raft.Close())
 	close(m.pauses.stop)
+	if m.term != nil {
+		m.term.End()
+	}
 	m.background.Wait()
 	return err
 }

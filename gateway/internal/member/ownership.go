@@ -3,6 +3,7 @@ package member
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/google/uuid"
@@ -110,9 +111,15 @@ func (m *Member) follow(ctx context.Context, server *iscsi.Server, prepare func(
 		}
 		s = m.Raft.State()
 		if differs(s, was) || !m.ready.Load() {
-			m.volumes.Reconcile()
-			server.SetOthers(otherPortals(s, m.Raft.ID()))
-			m.dropStale(ctx)
+			// A retry of dropStale must not forget a volume that is being opened.
+			_ = m.dropping.Do(ctx, ctx.Err, func(ctx context.Context) error {
+				m.volumes.Reconcile()
+				server.SetOthers(otherPortals(s, m.Raft.ID()))
+				return m.dropping.Record(m.dropStale(ctx))
+			})
+			if ctx.Err() != nil {
+				return
+			}
 		}
 		lapsed := !lease.Holds(time.Now())
 		if lease = m.Raft.Lease(); lapsed || !meta.SameLeases(s, was) { // a failed copy may have been waiting for either
@@ -177,13 +184,14 @@ func (m *Member) importStandalone(ctx context.Context) error {
 }
 
 // dropStale discards journal data of volumes that were moved or deleted while the node was down.
-func (m *Member) dropStale(ctx context.Context) {
+func (m *Member) dropStale(ctx context.Context) (err error) {
 	for _, id := range m.opt.Engine.Orphans() {
 		if holds(m.Raft.State(), id, m.Raft.ID()) {
 			continue // it is about to be opened
 		}
-		if err := m.opt.Engine.Forget(ctx, id, nil, false); err != nil {
-			m.log.Error("cannot free the journal space of a volume that has left this node", "uuid", id, "err", err)
+		if failed := m.opt.Engine.Forget(ctx, id, nil, false); failed != nil {
+			err = fmt.Errorf("volume %s: %w", id, failed)
 		}
 	}
+	return err
 }

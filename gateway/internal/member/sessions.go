@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/iser/iscsi"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // sessionPoll is how often a node of a cluster looks whether initiators wait for it that others could serve.
@@ -13,9 +12,9 @@ const sessionPoll = 200 * time.Millisecond
 
 // watchSessions ends sessions that others can serve and this node cannot, nor tell their initiators so: all when the cluster goes on without it; and when it has no lease any more, those whose commands the journal's device
 // holds. With commands that other nodes have forwarded it ends the connection, and they tell.
-func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
+func (m *Member) watchSessions(server *iscsi.Server) {
 	ended := make(map[uint16]bool)
-	for backoff.Sleep(ctx, sessionPoll) == nil {
+	m.term.Tick(sessionPoll, func(ctx context.Context) {
 		stalled, expelled := m.opt.Engine.JournalStalled(), m.Expelled()
 		why := "the journal device is unresponsive or full"
 		switch {
@@ -23,7 +22,7 @@ func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
 			why = "this node is no longer a cluster member"
 		case stalled < time.Second || m.leased():
 			clear(ended)
-			continue
+			return
 		}
 		if cut := m.executor.Cut(); cut > 0 {
 			m.log.Warn("commands forwarded by other nodes were aborted: "+why, "nodes", cut, "for", stalled.Round(time.Millisecond))
@@ -35,5 +34,5 @@ func (m *Member) watchSessions(ctx context.Context, server *iscsi.Server) {
 				m.background.Go(func() { _ = server.Kick(ctx, s.TSIH) })
 			}
 		}
-	}
+	})
 }

@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // site is the volumes of a schedule, and a wall clock that can be set.
@@ -59,7 +59,7 @@ func (s *site) start(x catalog.Schedule) (stop func()) {
 		g = append(g, Member{Owner: o})
 	}
 	scheduler := &Scheduler{
-		Assigned: func() ([]catalog.Schedule, <-chan struct{}) { return []catalog.Schedule{x}, nil },
+		Assigned: func() []catalog.Schedule { return []catalog.Schedule{x} },
 		Group:    func([]uuid.UUID) Group { return g },
 		Event:    func(string, string, uuid.UUID, string) {},
 		Now:      s.now,
@@ -70,10 +70,10 @@ func (s *site) start(x catalog.Schedule) (stop func()) {
 			return nil
 		},
 	}
-	ctx, cancel := context.WithCancel(s.t.Context())
-	go scheduler.Run(ctx)
+	term := new(jobs.Scheduler).Begin(s.t.Context(), jobs.Subject{})
+	scheduler.Schedule(term)
 	synctest.Wait()
-	return func() { cancel(); synctest.Wait() }
+	return term.End
 }
 
 // add gives a volume a snapshot of schedule s.

@@ -12,16 +12,16 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
-	// reportAfter keeps a start or a failover from being reported as a failing schedule.
-	reportAfter = 30 * time.Second
 	// maxSleep bounds how late a step of the wall clock is noticed.
 	maxSleep = time.Minute
 	// parallelRuns bounds the work of schedules that are due at the same time.
 	parallelRuns = 16
+	// assignPause keeps a burst of changes from causing a pass each.
+	assignPause = 100 * time.Millisecond
 	// batchPause separates the batches of a backlog of deletions.
 	batchPause = 100 * time.Millisecond
 	// selectionDelay lets a new clone get its labels, which may exclude it, before its first snapshot.
@@ -31,9 +31,10 @@ const (
 // Scheduler runs snapshot schedules. What is due follows from the snapshots that exist, so any node
 // can take a schedule over.
 type Scheduler struct {
-	// Assigned returns the schedules of this node, and a channel that closes when they may differ.
-	// One with a selection appears once for each volume.
-	Assigned func() ([]catalog.Schedule, <-chan struct{})
+	// Assigned returns the schedules of this node. One with a selection appears once for each volume.
+	Assigned func() []catalog.Schedule
+	// Reassign is to be raised when the result of Assigned may differ.
+	Reassign jobs.Task
 	// Confirm fails unless the schedule is as the cluster has last committed it.
 	Confirm func(catalog.Schedule) error
 	// Group returns volumes with their owners.
@@ -48,8 +49,8 @@ type Scheduler struct {
 	// schedule repeat a period's snapshots.
 	WholePeriods bool
 
-	mu   sync.Mutex // guards jobs and their failures
-	jobs map[jobKey]*job
+	mu       sync.Mutex // guards assigned, and job.announced
+	assigned map[jobKey]*job
 }
 
 type jobKey struct {
@@ -59,36 +60,41 @@ type jobKey struct {
 
 type job struct {
 	catalog.Schedule
-	cancel  context.CancelFunc
-	failure error // the last one, once it has lasted for reportAfter
-	decided bool  // it has succeeded or reported a failure
+	term      *jobs.Term
+	task      jobs.Task
+	announced bool // its lasting failure
+
+	// Only the job uses these.
+	behind      time.Time // unless zero, when it next runs and prunes, whatever the period
+	start, next time.Time // otherwise it rests while the wall clock is between these
 }
 
-// Run keeps a job for each assigned schedule, until ctx ends.
-func (s *Scheduler) Run(ctx context.Context) {
-	var running sync.WaitGroup
-	defer running.Wait()
-	for slots := make(chan struct{}, parallelRuns); ; {
-		schedules, changed := s.Assigned()
-		s.assign(schedules, func(j *job) {
-			ctx, cancel := context.WithCancel(ctx)
-			j.cancel = cancel
-			running.Go(func() { s.follow(ctx, j, slots) })
+// Schedule keeps a job for each assigned schedule.
+func (s *Scheduler) Schedule(term *jobs.Term) {
+	slots := make(chan struct{}, parallelRuns)
+	s.Reassign.Raise()
+	term.Add(&s.Reassign, jobs.Job{MinPause: assignPause, Run: func(context.Context) error {
+		s.assign(s.Assigned(), func(j *job) {
+			j.term, j.behind = term.For(jobs.Subject{Schedule: j.Name, Volume: j.Volumes[0].String()}), time.Now()
+			if j.Select != nil {
+				j.behind = j.behind.Add(selectionDelay)
+			}
+			j.term.Add(&j.task, jobs.Job{
+				Name: "snapshot-schedule", Period: j.Every, MaxRetry: min(cmp.Or(j.Every, maxSleep), maxSleep),
+				Next:    func(now time.Time) time.Time { return j.due(now, s.Now()) },
+				Run:     func(ctx context.Context) error { return s.run(ctx, j, slots) },
+				Changed: func(err error) { s.announce(j, err) },
+			})
 		})
-		_ = backoff.Sleep(ctx, 100*time.Millisecond) // changes come in bursts
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
+		return nil
+	}})
 }
 
 func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old := s.jobs
-	s.jobs = make(map[jobKey]*job, len(schedules))
+	old := s.assigned
+	s.assigned = make(map[jobKey]*job, len(schedules))
 	for _, x := range schedules {
 		key := jobKey{x.Name, x.Volumes[0]}
 		j := old[key]
@@ -98,34 +104,41 @@ func (s *Scheduler) assign(schedules []catalog.Schedule, start func(*job)) {
 			j = &job{Schedule: x}
 			start(j)
 		}
-		s.jobs[key] = j
+		s.assigned[key] = j
 	}
 	for _, j := range old {
-		j.cancel()
+		go j.term.End() // a group snapshot in progress is not interrupted
+	}
+}
+
+// statuses yields the name of each job's schedule, and the job's status.
+func (s *Scheduler) statuses(yield func(string, jobs.Status) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, j := range s.assigned {
+		if !yield(j.Name, j.task.Status()) {
+			return
+		}
 	}
 }
 
 // Failing reports for each schedule of this node whether it is failing.
 func (s *Scheduler) Failing() map[string]bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	out := map[string]bool{}
-	for _, j := range s.jobs {
-		out[j.Name] = out[j.Name] || j.failure != nil
+	for name, status := range s.statuses {
+		out[name] = out[name] || status.Lasting
 	}
 	return out
 }
 
 // Errors returns the last error of each failing schedule of this node, or nil.
 func (s *Scheduler) Errors() (out map[string]string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, j := range s.jobs {
-		if j.failure != nil {
+	for name, status := range s.statuses {
+		if status.Lasting {
 			if out == nil {
 				out = map[string]string{}
 			}
-			out[j.Name] = max(out[j.Name], j.failure.Error()) // the same one each time
+			out[name] = max(out[name], status.Err.Error()) // the same one each time
 		}
 	}
 	return out
@@ -133,85 +146,70 @@ func (s *Scheduler) Errors() (out map[string]string) {
 
 // Undecided returns the problem ID of each schedule that is new to this node and has no result yet.
 func (s *Scheduler) Undecided() (ids []string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, j := range s.jobs {
-		if !j.decided {
-			ids = append(ids, string(api.ProblemScheduleFailing)+":"+j.Name)
+	for name, status := range s.statuses {
+		if status.Undecided() {
+			ids = append(ids, string(api.ProblemScheduleFailing)+":"+name)
 		}
 	}
 	return ids
 }
 
-// setFailure reports whether the job's schedule has thereby begun or ceased to fail on this node.
-func (s *Scheduler) setFailure(j *job, err error) bool {
+// announce raises an event when the first job of a schedule fails, and when the last one recovers.
+func (s *Scheduler) announce(j *job, err error) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	was := j.failure
-	if j.failure, j.decided = err, true; (was == nil) == (err == nil) {
-		return false
+	j.announced = err != nil
+	alone := true
+	for _, other := range s.assigned {
+		alone = alone && (other == j || other.Name != j.Name || !other.announced)
 	}
-	for _, other := range s.jobs {
-		if other != j && other.Name == j.Name && other.failure != nil {
-			return false
-		}
+	s.mu.Unlock()
+	if alone && err != nil {
+		s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
+	} else if alone {
+		s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
 	}
-	return true
 }
 
-// follow takes a snapshot at the start of every period, and prunes a little later, with retries. A
-// schedule that is new to this node prunes at once.
-func (s *Scheduler) follow(ctx context.Context, j *job, slots chan struct{}) {
-	var failedAt time.Time
-	spread := j.Name
+// due implements jobs.Job.Next.
+func (j *job) due(now, wall time.Time) time.Time {
+	if !j.behind.IsZero() {
+		return j.behind
+	} else if wall.Before(j.start) {
+		return now
+	}
+	return now.Add(min(j.next.Sub(wall), maxSleep))
+}
+
+// run takes a snapshot at the start of every period, and prunes a little later. A schedule that is
+// new to this node, or has failed, prunes at once.
+func (s *Scheduler) run(ctx context.Context, j *job, slots chan struct{}) error {
+	select {
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	now, spread, prune := s.Now(), j.Name, true
 	if j.Select != nil {
 		spread += j.Volumes[0].String()
-		_ = backoff.Sleep(ctx, selectionDelay) // the loop checks ctx
 	}
-	for pause, behind := backoff.New(time.Second, min(cmp.Or(j.Every, maxSleep), maxSleep)), true; ctx.Err() == nil; {
-		select {
-		case slots <- struct{}{}:
-		case <-ctx.Done():
-			return
-		}
-		began, now := time.Now(), s.Now()
-		start, next := j.Period(now)
-		prune := true
-		if at := start.Add(pruneDelay(spread, next.Sub(start))); !behind && now.Before(at) {
-			prune, next = false, at
-		}
-		more, err := s.runOnce(ctx, j.Schedule, now, prune)
-		if j.History != 0 {
-			step, cancel := context.WithTimeout(ctx, stepTimeout)
-			err = cmp.Or(err, s.ExtendHistory(step, j.Volumes[0], j.History))
-			cancel()
-		}
-		if err != nil && j.Select != nil {
-			err = fmt.Errorf("volume %s: %w", j.Volumes[0], err)
-		}
-		<-slots
-		if err != nil {
-			if failedAt = cmp.Or(failedAt, began); time.Since(failedAt) >= reportAfter && ctx.Err() == nil && s.setFailure(j, err) {
-				s.Event("error", "schedule_failing", j.Volumes[0], fmt.Sprintf("snapshot schedule %s is failing: %v", j.Name, err))
-			}
-			behind = true
-			_ = pause.Wait(ctx) // the loop checks ctx
-			continue
-		}
-		if s.setFailure(j, nil) {
-			s.Event("info", "schedule_works", j.Volumes[0], fmt.Sprintf("snapshot schedule %s works again", j.Name))
-		}
-		pause.Reset()
-		if failedAt, behind = (time.Time{}), more; more {
-			_ = backoff.Sleep(ctx, batchPause) // likewise
-			continue
-		}
-		for now = s.Now(); !now.Before(start) && now.Before(next); now = s.Now() {
-			if backoff.Sleep(ctx, min(next.Sub(now), maxSleep)) != nil {
-				return
-			}
-		}
+	j.start, j.next = j.Period(now)
+	if at := j.start.Add(pruneDelay(spread, j.next.Sub(j.start))); j.behind.IsZero() && now.Before(at) {
+		prune, j.next = false, at
 	}
+	more, err := s.runOnce(ctx, j.Schedule, now, prune)
+	if j.History != 0 {
+		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+		defer cancel()
+		err = cmp.Or(err, s.ExtendHistory(ctx, j.Volumes[0], j.History))
+	}
+	if j.behind = (time.Time{}); more || err != nil {
+		j.behind = time.Now().Add(batchPause)
+	}
+	if err != nil && j.Select != nil {
+		return fmt.Errorf("volume %s: %w", j.Volumes[0], err)
+	}
+	return err
 }
 
 // runOnce takes the snapshots of the current period unless every volume has one, and prunes if

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 func TestScheduler(t *testing.T) {
@@ -20,16 +21,16 @@ func TestScheduler(t *testing.T) {
 		events := make(chan string, 10)
 		start := func() (*Scheduler, context.CancelFunc) {
 			s := &Scheduler{
-				Assigned: func() ([]catalog.Schedule, <-chan struct{}) { return []catalog.Schedule{hourly}, nil },
+				Assigned: func() []catalog.Schedule { return []catalog.Schedule{hourly} },
 				Group:    func([]uuid.UUID) Group { return Group{{"a", a}, {"b", b}} },
 				Event:    func(_, kind string, _ uuid.UUID, _ string) { events <- kind },
 				Confirm:  func(catalog.Schedule) error { return nil },
 				Now:      time.Now,
 			}
-			ctx, stop := context.WithCancel(t.Context())
-			go s.Run(ctx)
+			term := new(jobs.Scheduler).Begin(t.Context(), jobs.Subject{})
+			s.Schedule(term)
 			synctest.Wait()
-			return s, stop
+			return s, term.End
 		}
 		_, stop := start()
 		a.edit(func() { a.all[2].Mappings = []api.Mapping{{}} })

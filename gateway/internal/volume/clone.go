@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -35,7 +36,12 @@ func (v *Volume) Clone(ctx context.Context, from cache.Snapshot, entry catalog.V
 	if err != nil {
 		return err
 	}
-	defer release()
+	abandoned := false
+	defer func() {
+		if release(); abandoned {
+			s.abandonClone(entry.ID)
+		}
+	}()
 	if err := s.admit(ctx, entry); err != nil {
 		return err
 	}
@@ -43,9 +49,7 @@ func (v *Volume) Clone(ctx context.Context, from cache.Snapshot, entry catalog.V
 		return err
 	}
 	if err := v.runClone(ctx, from, entry); err != nil {
-		if !errors.Is(err, catalog.ErrUncertain) { // it may still be listed; the next start decides
-			s.Go(func(ctx context.Context) { s.abandonClone(ctx, entry.ID) })
-		}
+		abandoned = !errors.Is(err, catalog.ErrUncertain) // it may still be listed; the next start decides
 		return err
 	}
 	reached("clone: listed")
@@ -97,30 +101,23 @@ func (s *Set) abandonClones() {
 	for _, f := range files {
 		text, found := strings.CutPrefix(f.Name(), intentClone)
 		if id, err := uuid.Parse(text); found && err == nil {
-			started := s.Changed()
-			s.Go(func(ctx context.Context) {
-				select {
-				case <-started:
-					s.abandonClone(ctx, id)
-				case <-ctx.Done():
-				}
-			})
+			s.abandonClone(id)
 		}
 	}
 }
 
-func (s *Set) abandonClone(ctx context.Context, id uuid.UUID) {
-	for pause := backoff.New(minRetry, maxRetry); pause.Wait(ctx) == nil; {
+func (s *Set) abandonClone(id uuid.UUID) {
+	s.term.Once(jobs.Job{Name: "clone-cleanup", Retry: minRetry, MaxRetry: maxRetry, Run: func(ctx context.Context) error {
 		err := s.purgeUnlisted(ctx, id)
 		if err == nil || errors.Is(err, volumelog.ErrNotOwner) {
 			err = s.unpin(ctx, id)
 		}
-		if err == nil {
-			_ = os.Remove(s.cloneIntent(id)) // otherwise the next start does
-			return
+		if err != nil {
+			return fmt.Errorf("clone %s: %w", id, err)
 		}
-		s.opt.Logger.Warn("cannot remove an unfinished clone; retrying", "uuid", id, "err", err)
-	}
+		_ = os.Remove(s.cloneIntent(id)) // otherwise the next start does
+		return nil
+	}})
 }
 
 // unpin releases an abandoned clone's snapshot if this node owns it. Otherwise "volume gc" does, or
@@ -133,7 +130,7 @@ func (s *Set) unpin(ctx context.Context, clone uuid.UUID) error {
 		}
 		if engine := v.Engine(); engine != nil && v.Copy.Assigned() && slices.ContainsFunc(engine.Snapshots(), pins) {
 			if err := engine.ReleaseClones(ctx); err != nil && !errors.Is(err, cache.ErrFenced) {
-				return err
+				return cmp.Or(v.checkServed(), err)
 			}
 		}
 	}
@@ -157,7 +154,7 @@ func (s *Set) purgeUnlisted(ctx context.Context, id uuid.UUID) error {
 	}
 	view := s.opt.Ownership.View()
 	if !view.Current {
-		return errors.New("the catalogue is not current yet")
+		return jobs.Wait(errors.New("the catalogue is not current yet"))
 	} else if view.Catalog.VolumeByID(id) != nil {
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // This file keeps what a token deletes, shortens or rolls back for the length of its deletion delay.
@@ -83,32 +84,34 @@ func (v *Volume) deferHistory(keep time.Duration, at time.Time) error {
 
 // shortenHistoryIfDue returns when it has to be called again, or 0. Protection or a schedule that came
 // since the request prevails over it.
-func (v *Volume) shortenHistoryIfDue(ctx context.Context) time.Duration {
+func (v *Volume) shortenHistoryIfDue(ctx context.Context) (time.Duration, error) {
 	at := v.Entry().Deferred.HistoryAt
 	if wait := at.Sub(v.set.opt.Clock.Now()); at.IsZero() || wait > 0 {
-		return max(0, wait)
+		return max(0, wait), nil
 	} else if v.set.opt.Clock.Earliest().Before(at) { // the clocks disagree
-		return maxRetry
+		return maxRetry, nil
 	}
 	v.settingHistory.Lock()
 	defer v.settingHistory.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
 	defer cancel()
 	engine, err := v.Served()
-	if err != nil || engine.Serving() != nil || v.set.Refresh() != nil {
-		return maxRetry
+	if err != nil || engine.Serving() != nil {
+		return 0, jobs.Wait(cache.ErrStandby)
+	}
+	if err := v.set.Refresh(); err != nil {
+		return 0, err
 	}
 	state := v.set.opt.Catalog.State()
 	entry := state.VolumeByID(v.ID)
 	if entry == nil || !entry.Deferred.HistoryAt.Equal(at) {
-		return maxRetry
+		return maxRetry, nil
 	}
 	least, _ := state.ScheduledHistory(v.ID)
 	if keep := max(entry.Deferred.History, least); keep < engine.History().Keep && rules.Allows(entry, rules.ShortenHistory) {
-		err = v.storeHistory(ctx, engine, keep)
+		if err := v.storeHistory(ctx, engine, keep); err != nil {
+			return 0, err
+		}
 	}
-	if err != nil || v.deferHistory(0, time.Time{}) != nil {
-		return maxRetry
-	}
-	return 0
+	return 0, v.deferHistory(0, time.Time{})
 }

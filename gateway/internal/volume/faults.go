@@ -11,12 +11,8 @@ func (s *Set) SnapshotFaults() (faults []api.Fault) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for _, u := range s.snapshots {
-		select {
-		case <-u.attempted:
-			if u.err != nil && u.reader.Load() == nil {
-				faults = append(faults, api.Fault{Type: "snapshot_not_opened", Text: fmt.Sprintf("snapshot %s: %v", u.lun.Snapshot.Name, u.err)})
-			}
-		default:
+		if err := u.opening.Status().Err; err != nil {
+			faults = append(faults, api.Fault{Type: "snapshot_not_opened", Text: fmt.Sprintf("snapshot %s: %v", u.lun.Snapshot.Name, err)})
 		}
 	}
 	return faults

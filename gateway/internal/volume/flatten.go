@@ -2,13 +2,13 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -26,6 +26,8 @@ const (
 	siblingWait     = time.Minute
 	maxFlattenRetry = 10 * time.Minute
 )
+
+var errFlattenWaits = jobs.Wait(errors.New("the bucket is unreachable or full, or a handover or promotion is in progress"))
 
 func (v *Volume) depth() int {
 	if engine := v.Engine(); engine != nil {
@@ -74,8 +76,7 @@ func (s *Set) awaitSiblings(ctx context.Context) {
 
 func (v *Volume) flattenIfDeep() {
 	if v.depth() >= flattenDepth {
-		v.set.deep.add(v.ID)
-		v.set.deepFound.raise()
+		v.flattening.request(v.term, jobs.Job{Name: "clone-flatten", Run: v.flatten, MaxRetry: maxFlattenRetry})
 	}
 }
 
@@ -86,54 +87,38 @@ func (v *Volume) mayFlatten() bool {
 	return down == nil && o.Buckets.FullSince(bucket) == nil && !o.Catalog.State().Standby.Role.Changing()
 }
 
-// FlattenDeep flattens this node's deep clones, one at a time, until ctx ends. flatten is given a UUID.
-func (s *Set) FlattenDeep(ctx context.Context, flatten func(context.Context, string) (api.Volume, error)) {
-	for pause := backoff.New(flattenCheck, maxFlattenRetry); ; {
-		unfinished, deep := false, s.deep.take(s)
-		if len(deep) > 0 {
-			s.awaitSiblings(ctx)
-		}
-		for _, v := range deep {
-			if v.dueForFlatten() && !(v.mayFlatten() && v.tryFlatten(ctx, flatten)) {
-				s.deep.add(v.ID)
-				unfinished = true
-			}
-		}
-		var retry <-chan time.Time
-		if unfinished {
-			retry = time.After(pause.Next())
-		} else {
-			pause.Reset()
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.deepFound:
-		case <-retry:
-		}
+// flatten gives up once the copy is not wanted or has to wait. The next run continues it.
+func (v *Volume) flatten(ctx context.Context) error {
+	s := v.set
+	s.flattening.Lock()
+	defer s.flattening.Unlock()
+	if v.dueForFlatten() {
+		s.awaitSiblings(ctx)
 	}
-}
-
-// tryFlatten gives up once the copy is not wanted or has to wait. The next attempt continues it.
-func (v *Volume) tryFlatten(ctx context.Context, flatten func(context.Context, string) (api.Volume, error)) (done bool) {
+	if !v.dueForFlatten() {
+		return nil
+	}
+	if !v.mayFlatten() {
+		return errFlattenWaits
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	v.set.Go(func(context.Context) {
-		for backoff.Sleep(ctx, flattenCheck) == nil {
-			if !v.wantsFlatten() || !v.mayFlatten() {
-				cancel()
-			}
+	watch := v.term.For(jobs.Subject{})
+	defer watch.End()
+	watch.Tick(flattenCheck, func(context.Context) {
+		if !v.wantsFlatten() || !v.mayFlatten() {
+			cancel()
 		}
 	})
-	_, err := flatten(ctx, v.ID.String())
-	if err != nil && ctx.Err() == nil {
-		v.set.opt.Logger.Warn("cannot flatten a deep clone; retrying", "volume", v.Name(), "err", err)
+	defer s.notify()
+	_, err := s.Flatten(ctx, v.ID.String())
+	if err != nil && (ctx.Err() != nil || v.checkServed() != nil) {
+		return jobs.Wait(err)
 	}
-	v.set.notify()
-	return err == nil
+	return err
 }
 
-// AwaitFlatten delays the request that has made a clone, if its chain outruns FlattenDeep.
+// AwaitFlatten delays the request that has made a clone, if its chain outruns the flattening.
 func (s *Set) AwaitFlatten(ctx context.Context, id uuid.UUID) {
 	if v := s.Get(id); v != nil && v.depth() >= throttleDepth {
 		v.flattenIfDeep()

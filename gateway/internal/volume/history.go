@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/charts"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // The history has an hour of steps. Waits are summed over its last five minutes, and the load is
@@ -40,29 +41,24 @@ func (v *Volume) done(o op, bytes int64, began time.Time, err error) {
 	}
 }
 
-// sampleHistory runs until ctx ends.
-func (s *Set) sampleHistory(ctx context.Context) {
-	tick := time.NewTicker(stepSeconds * time.Second)
-	defer tick.Stop()
-	for began, last := time.Now(), 0; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+// scheduleSamples does not use a tick, whose runs would drift away from the steps.
+func (s *Set) scheduleSamples() {
+	const length = stepSeconds * time.Second
+	last := time.Now()
+	s.term.Add(nil, jobs.Job{Next: func(time.Time) time.Time { return last.Add(length) }, Run: func(context.Context) error {
+		var site charts.Values
 		now := time.Now()
-		if step := int(now.Sub(began).Seconds()/stepSeconds + 0.5); step > last {
-			var site charts.Values
-			s.ObserveSite(new(s.opt.Catalog.State()))
-			for _, v := range s.All() {
-				owned := v.Copy.Assigned() && !v.Entry().Trashed()
-				site[charts.DirtyBytes] += v.chart(now, v.history.add(now, step-last, v.totals(), owned), owned)
-				v.observeBucket()
-			}
-			s.charts.Add(charts.Site, site)
-			last = step
+		steps := now.Sub(last).Round(length) / length
+		s.ObserveSite(new(s.opt.Catalog.State()))
+		for _, v := range s.All() {
+			owned := v.Copy.Assigned() && !v.Entry().Trashed()
+			site[charts.DirtyBytes] += v.chart(now, v.history.add(now, int(steps), v.totals(), owned), owned)
+			v.observeBucket()
 		}
-	}
+		s.charts.Add(charts.Site, site)
+		last = last.Add(steps * length)
+		return nil
+	}})
 }
 
 func (v *Volume) totals() (c [counters]int64) {

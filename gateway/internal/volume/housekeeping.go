@@ -3,13 +3,12 @@ package volume
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -18,48 +17,26 @@ const (
 	tidyTimeout       = 10 * time.Second
 )
 
-// housekeeping does the owner's work that no request waits for: it cleans up after interrupted
-// requests, and purges deleted volumes when their time is up.
-func (s *Set) housekeeping(ctx context.Context) {
-	clock := trashClock{}
-	for {
-		changed, wait := s.Changed(), countEvery
-		owned := slices.DeleteFunc(s.chores.take(s), func(v *Volume) bool { return v.Entry().Deleting != nil || !v.Copy.Assigned() })
-		for _, v := range owned {
-			if v.tidy(ctx) != nil {
-				wait = maxRetry
-			}
-			if next := v.shortenHistoryIfDue(ctx); next > 0 {
-				wait = min(wait, next)
-				s.chores.add(v.ID)
-			}
-			if v.Entry().Trashed() {
-				s.chores.add(v.ID)
-			} else {
-				v.flattenIfDeep()
-			}
-		}
-		wait = min(wait, s.expireTrash(clock, owned))
-		if backoff.Sleep(ctx, housekeepingPause) != nil {
-			return
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		case <-time.After(wait - housekeepingPause):
-		}
+// housekeeping does the owner's work that no request waits for.
+func (v *Volume) housekeeping(ctx context.Context) error {
+	v.choresDue = time.Time{}
+	if v.Entry().Deleting != nil || !v.Copy.Assigned() {
+		return nil
 	}
+	untidy := v.tidy(ctx)
+	v.flattenIfDeep()
+	wait, err := v.shortenHistoryIfDue(ctx)
+	if err = errors.Join(untidy, err); err != nil {
+		v.choresDue = time.Now()
+	} else if wait > 0 {
+		v.choresDue = time.Now().Add(min(wait, countEvery)) // the wall clock may step
+	}
+	return err
 }
 
 func (v *Volume) markUntidy() {
 	v.tidied.Store(false)
-	v.set.chores.add(v.ID)
-}
-
-func (v *Volume) needsTidying() {
-	v.markUntidy()
-	v.set.notify()
+	v.chores.Raise()
 }
 
 // tidy deletes abandoned temporary snapshots, and the records of snapshots that no longer exist. It
@@ -75,8 +52,11 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 			v.markUntidy()
 		}
 	}()
-	state := v.set.opt.Catalog.State() // first: a record is only made for a snapshot that exists
-	all, err := v.servedSnapshots()
+	state := v.set.opt.Catalog.State()      // first: a record is only made for a snapshot that exists
+	if err := v.checkServed(); err != nil { // the list of snapshots may be incomplete
+		return err
+	}
+	all, err := v.Snapshots()
 	if err != nil {
 		return err
 	}
@@ -86,7 +66,7 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 	exists := make(map[uuid.UUID]bool, len(all))
 	for _, s := range all {
 		if len(s.Clones) > 0 {
-			v.set.pins.check(v.ID) // the former owner may have missed a purge
+			v.checkPins() // the former owner may have missed a purge
 		}
 		if exists[s.ID] = !s.Deleted; !s.Deleted && s.Schedule == temporarySchedule {
 			err = errors.Join(err, v.deleteTemporary(ctx, s.Name))
@@ -97,16 +77,13 @@ func (v *Volume) tidy(ctx context.Context) (err error) {
 			err = errors.Join(err, v.forgetSnapshot(info.ID))
 		}
 	}
-	if err = errors.Join(err, v.tidyImport(ctx)); err != nil && v.set.ctx.Err() == nil {
-		v.set.opt.Logger.Warn("cannot clean up after an interrupted snapshot or clone; retrying", "volume", v.Name(), "err", err)
-	}
-	return err
+	return errors.Join(err, v.tidyImport(ctx))
 }
 
-// servedSnapshots fails unless the list is known to be complete.
-func (v *Volume) servedSnapshots() ([]cache.Snapshot, error) {
+// checkServed is for jobs. A volume that is not served has a problem of its own.
+func (v *Volume) checkServed() error {
 	if state := v.Status().State; state != cache.StateAvailable && state != cache.StateDegraded {
-		return nil, cache.ErrStandby
+		return jobs.Wait(cache.ErrStandby)
 	}
-	return v.Snapshots()
+	return nil
 }

@@ -43,7 +43,7 @@ func (v *Volume) withTemporary(name string, work func() error) error {
 	ctx, cancel := context.WithTimeout(v.set.ctx, tidyTimeout)
 	defer cancel()
 	if v.deleteTemporary(ctx, name) != nil {
-		v.needsTidying()
+		v.markUntidy()
 	}
 	return err
 }

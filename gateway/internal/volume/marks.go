@@ -47,20 +47,3 @@ func (s *Set) Locked() (locked []*Volume) {
 	}
 	return locked
 }
-
-// signal wakes one goroutine. It needs a capacity of one.
-type signal chan struct{}
-
-func (s signal) raise() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-func (s signal) clear() {
-	select {
-	case <-s:
-	default:
-	}
-}

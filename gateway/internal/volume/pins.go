@@ -2,12 +2,15 @@ package volume
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -23,67 +26,50 @@ const (
 	releaseTimeout = time.Minute // of one batch
 )
 
-// pinChecks schedules releasePins.
+// pinChecks is what the releases of pins share.
 type pinChecks struct {
-	due     signal
-	volumes marks    // whose pins are to be looked at
-	parents sync.Map // for the UUID of each clone of this node's volumes, that of its parent
-	checked sync.Map // the UUIDs of the clones that the bucket was asked about
+	running fair.Mutex // one release at a time
+	parents sync.Map   // for the UUID of each clone of this node's volumes, that of its parent
+	checked sync.Map   // the UUIDs of the clones that the bucket was asked about
 }
 
-func (p *pinChecks) check(parent uuid.UUID) {
-	p.volumes.add(parent)
-	p.due.raise()
+func (v *Volume) checkPins() {
+	v.releasing.request(v.term, jobs.Job{Name: "pin-release", Run: v.releasePins, Retry: releasePause, MaxRetry: countEvery})
 }
 
-// unlisted has the pin of a volume looked at, if it is a clone of one of this node's volumes.
-func (p *pinChecks) unlisted(id uuid.UUID) {
-	if parent, ok := p.parents.LoadAndDelete(id); ok {
-		p.checked.Delete(id)
-		p.check(parent.(uuid.UUID))
-	}
-}
-
-// releasePins drops the pins of purged clones from this node's volumes, until ctx ends. The catalogue
-// only suggests which clones to look at. The bucket decides.
-func (s *Set) releasePins(ctx context.Context) {
-	again := time.NewTicker(recheckPins)
-	defer again.Stop()
-	for pause := backoff.New(releasePause, countEvery); ; {
-		select {
-		case <-ctx.Done():
-		case <-s.pins.due:
-		case <-again.C:
-			s.pins.checked.Clear()
-			s.pins.parents.Clear()
-			for _, v := range s.All() {
-				s.pins.volumes.add(v.ID)
-			}
-		}
-		if pause.Wait(ctx) != nil {
-			return
-		}
-		if s.opt.Catalog.State().Standby.Role.Changing() { // a handover needs the logs to stay as they are
-			s.pins.due.raise()
-			continue
-		}
-		s.pins.due.clear()
-		failed := false
-		for _, v := range s.pins.volumes.take(s) {
-			if err := v.releaseUnlisted(ctx); err != nil && ctx.Err() == nil {
-				s.opt.Logger.Warn("cannot release the snapshots of purged clones; retrying", "volume", v.Name(), "err", err)
-				s.pins.check(v.ID)
-				failed = true
-			}
-		}
-		if !failed {
-			pause.Reset()
+// checkPinOf has the pin of a volume looked at, if it is a clone of one of this node's volumes.
+func (s *Set) checkPinOf(clone uuid.UUID) {
+	if parent, ok := s.pins.parents.LoadAndDelete(clone); ok {
+		s.pins.checked.Delete(clone)
+		if v := s.Get(parent.(uuid.UUID)); v != nil {
+			v.checkPins()
 		}
 	}
 }
 
-func (v *Volume) releaseUnlisted(ctx context.Context) error {
-	s, engine := v.set, v.Engine()
+func (s *Set) recheckPins(context.Context) {
+	s.pins.checked.Clear()
+	s.pins.parents.Clear()
+	for _, v := range s.All() {
+		if engine := v.Engine(); engine != nil && len(engine.Pins()) > 0 {
+			v.checkPins()
+		}
+	}
+}
+
+// releasePins drops the pins of purged clones. The catalogue only suggests which clones to look at.
+// The bucket decides.
+func (v *Volume) releasePins(ctx context.Context) error {
+	if err := backoff.Sleep(ctx, releasePause); err != nil {
+		return err
+	}
+	s := v.set
+	s.pins.running.Lock()
+	defer s.pins.running.Unlock()
+	if s.opt.Catalog.State().Standby.Role.Changing() { // a handover needs the logs to stay as they are
+		return jobs.Wait(errors.New("a handover or promotion is in progress"))
+	}
+	engine := v.Engine()
 	if engine == nil || engine.Serving() != nil || v.Entry().Deleting != nil {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/catalog"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // A failed step is retried after a pause that doubles within these bounds.
@@ -67,6 +67,7 @@ func (s *Set) Reconcile() {
 	}
 	s.opt.Publish(view.Catalog, targets, s.unit)
 	s.applied = view
+	s.started.Do(s.abandonClones)
 	s.notify()
 }
 
@@ -85,14 +86,13 @@ func (s *Set) reconcileVolumes(view *View, ids []uuid.UUID) {
 			s.list(*entry, view.Apply)
 		default:
 			v.setEntry(*entry)
-			v.applySettings()
+			_ = v.applySettings() // step retries a failure
 			view.Apply(v)
 			v.wake()
+			v.chores.Raise()
 		}
 		done[id] = true
-	}
-	for id := range done {
-		s.chores.add(id)
+		s.trashed.add(id) // the countdown drops the others
 	}
 }
 
@@ -121,12 +121,14 @@ func (s *Set) list(entry catalog.Volume, apply func(*Volume)) {
 	apply(v)
 	s.mu.Lock()
 	s.volumes[v.ID] = v
-	previous := s.leaving[v.ID]
+	v.previous = s.leaving[v.ID]
 	s.mu.Unlock()
-	s.Go(func(ctx context.Context) {
-		if previous == nil || s.await(ctx, previous.dropped.Load) == nil {
-			v.work(ctx)
-		}
+	v.worker.Raise()
+	v.chores.Raise()
+	v.term.Add(&v.worker, jobs.Job{Name: "volume-reconcile", Run: v.work, Retry: minRetry, MaxRetry: maxRetry})
+	v.term.Add(&v.chores, jobs.Job{
+		Name: "volume-housekeeping", Run: v.housekeeping, Next: func(time.Time) time.Time { return v.choresDue },
+		MinPause: housekeepingPause, MaxRetry: maxRetry,
 	})
 }
 
@@ -143,51 +145,28 @@ func (s *Set) unlist(id uuid.UUID) {
 	v.unlisted.Store(true)
 	s.mu.Unlock()
 	v.wake()
-	s.pins.unlisted(id)
+	s.checkPinOf(id)
 }
 
 // Recheck has the volume's worker ask its Copy again whether it is wanted.
 func (v *Volume) Recheck() { v.wake() }
 
-// wake has the worker take another step. The caller must not hold Set.mu.
-func (v *Volume) wake() {
-	if v.kick.raise(); v.idle.CompareAndSwap(true, false) {
-		v.set.Go(func(ctx context.Context) {
-			v.kick.clear()
-			v.work(ctx)
-		})
-	}
-}
+// wake has the worker take another step now, even if it is waiting for a retry.
+func (v *Volume) wake() { v.worker.Retry() }
 
-// work reconciles one volume until it has nothing left to do or ctx ends.
-func (v *Volume) work(ctx context.Context) {
-	for pause, last := backoff.New(minRetry, maxRetry), ""; ; {
-		err := v.step(ctx)
-		v.set.notify()
-		if v.dropped.Load() || ctx.Err() != nil {
-			return
-		}
-		var retry <-chan time.Time
-		if err == nil {
-			if v.idle.Store(true); len(v.kick) == 0 || !v.idle.CompareAndSwap(true, false) {
-				return // wake starts another worker
-			}
-			v.kick.raise() // another worker may have come and gone meanwhile
-			pause.Reset()
-			last = ""
-		} else {
-			if err.Error() != last {
-				v.set.opt.Logger.Error("volume does not match the catalogue yet; retrying", "volume", v.Name(), "uuid", v.ID, "err", err)
-			}
-			retry, last = time.After(pause.Next()), err.Error()
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-v.kick:
-		case <-retry:
-		}
+// work is one run of the volume's worker.
+func (v *Volume) work(ctx context.Context) error {
+	if v.dropped.Load() {
+		return nil // a successor may be using the UUID
 	}
+	if v.previous != nil {
+		if err := v.set.await(ctx, v.previous.dropped.Load); err != nil {
+			return err
+		}
+		v.previous = nil
+	}
+	defer v.set.notify()
+	return v.step(ctx)
 }
 
 // step does what the committed state asks of this node next.
@@ -203,6 +182,7 @@ func (v *Volume) step(ctx context.Context) (err error) {
 			v.yielded = time.Now()
 			v.Copy.Fail(ctx, err)
 		}
+		err = jobs.Wait(err) // the volume is not served, or lacks a replica
 	case open && (!wanted || v.dropping):
 		if err = v.drop(ctx); err == nil {
 			v.wake() // a damaged copy is replaced by a new one
@@ -212,7 +192,10 @@ func (v *Volume) step(ctx context.Context) (err error) {
 	if err = errors.Join(err, v.StoreHolds(ctx)); d != nil {
 		return v.runDeletion(d)
 	}
-	return errors.Join(err, v.applyPin(), v.abandonImport(), v.abandonRollback(ctx))
+	if v.policyFailed.Load() {
+		err = errors.Join(err, v.reapplySettings())
+	}
+	return errors.Join(err, jobs.Wait(v.applyPin()), v.abandonImport(), v.abandonRollback(ctx))
 }
 
 // open has the engine hold the volume. A volume that fails to open stays listed with the reason.
@@ -227,10 +210,8 @@ func (v *Volume) open(ctx context.Context) error {
 			if opened.Encoding().Locked { // its event came too early
 				v.set.locked.add(v.ID)
 			}
-			_ = v.applyPin() // before the node serves; step retries a failure
-			v.set.reconciling.Lock()
-			v.applySettings() // they may have changed meanwhile
-			v.set.reconciling.Unlock()
+			_ = v.applyPin()        // before the node serves; step retries a failure
+			_ = v.reapplySettings() // they may have changed meanwhile; step retries a failure
 		}
 	}
 	v.mu.Lock()
@@ -240,6 +221,12 @@ func (v *Volume) open(ctx context.Context) error {
 	}
 	v.opened, v.openErr = true, err
 	return err
+}
+
+func (v *Volume) reapplySettings() error {
+	v.set.reconciling.Lock()
+	defer v.set.reconciling.Unlock()
+	return v.applySettings()
 }
 
 // Reopen has the worker retry a failed open now, and waits for the attempt.
@@ -283,5 +270,6 @@ func (v *Volume) leave(ctx context.Context) error {
 		delete(s.leaving, v.ID)
 	}
 	v.dropped.Store(true)
+	go v.term.End() // it waits for this run
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // rollback is an attempt that this node runs. Its mark in the catalogue keeps the volume unmapped,
@@ -107,7 +108,7 @@ func (v *Volume) abandonRollback(ctx context.Context) error {
 		return nil
 	}
 	if !v.Copy.Owned(ctx) {
-		return errors.New("an interrupted rollback waits until the volume is served")
+		return jobs.Wait(errors.New("an interrupted rollback waits until the volume is served"))
 	}
 	err := v.clearRollback(mark)
 	if err == nil {

@@ -20,6 +20,8 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -51,6 +53,7 @@ type Options struct {
 	Events     *events.Log
 	Registerer prometheus.Registerer
 	Logger     *slog.Logger
+	Jobs       *jobs.Scheduler
 	// Clock dates what the deletion delay defers. It may be nil.
 	Clock *siteclock.Clock
 	// NoVolumeHistograms keeps one latency histogram per operation for all volumes together.
@@ -63,32 +66,37 @@ type Options struct {
 //
 // Lock order: reconciling, Volume.settings, then mu or Volume.mu.
 type Set struct {
+	// Flatten flattens the clone with the given UUID. Set it before the first Reconcile.
+	Flatten func(context.Context, string) (api.Volume, error)
+
 	opt    Options
 	stats  *statsVecs
 	charts charts.Recorder
 
-	ctx     context.Context // of the workers
+	ctx     context.Context // of the jobs, and of Go
 	cancel  context.CancelFunc
+	term    *jobs.Term // each volume has one below it
 	workers sync.WaitGroup
 
 	importing sync.Map // the UUIDs of the imports that this process runs
 
-	chores, locked marks      // for housekeeping, and for Locked
-	listingLocked  sync.Mutex // held while Locked has taken the marks
+	trashed, locked marks      // for the countdown, and for Locked
+	listingLocked   sync.Mutex // held while Locked has taken the marks
 
-	deep      marks // for FlattenDeep
-	deepFound signal
-	pins      pinChecks
+	flattening fair.Mutex // one automatic flatten at a time
+	pins       pinChecks
 
 	reconciling sync.Mutex // one Reconcile at a time; guards applied
 	applied     View
+	started     sync.Once // at the end of the first Reconcile
 
-	mu      sync.RWMutex // guards what follows
-	volumes map[uuid.UUID]*Volume
-	leaving map[uuid.UUID]*Volume // no longer listed, and not dropped yet
-	adding  map[uuid.UUID]string  // names of volumes that are being created or restored
-	invalid []uuid.UUID           // the next Reconcile applies these even if their entries are unchanged
-	changed chan struct{}
+	mu       sync.RWMutex // guards what follows
+	volumes  map[uuid.UUID]*Volume
+	leaving  map[uuid.UUID]*Volume // no longer listed, and not dropped yet
+	adding   map[uuid.UUID]string  // names of volumes that are being created or restored
+	invalid  []uuid.UUID           // the next Reconcile applies these even if their entries are unchanged
+	changed  chan struct{}
+	watchers []*jobs.Task
 
 	snapshots map[uuid.UUID]*snapshotUnit // the mapped ones, by catalog.LUN.Unit
 }
@@ -97,14 +105,13 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		opt: o, stats: newStatsVecs(o.Registerer, !o.NoVolumeHistograms), changed: make(chan struct{}),
-		deepFound: make(signal, 1), pins: pinChecks{due: make(signal, 1)},
 		volumes: map[uuid.UUID]*Volume{}, leaving: map[uuid.UUID]*Volume{}, adding: map[uuid.UUID]string{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.Go(s.sampleHistory)
-	s.Go(s.housekeeping)
-	s.Go(s.releasePins)
-	s.abandonClones()
+	s.term = o.Jobs.Begin(s.ctx, jobs.Subject{})
+	s.scheduleSamples()
+	s.scheduleCountdown()
+	s.term.Tick(recheckPins, s.recheckPins)
 	return s
 }
 
@@ -127,7 +134,10 @@ func (s *Set) Stop() {
 }
 
 // Wait returns when the work that Stop interrupted has ended.
-func (s *Set) Wait() { s.workers.Wait() }
+func (s *Set) Wait() {
+	s.term.End()
+	s.workers.Wait()
+}
 
 // Go runs f in the background, unless the set is stopped. Its context ends at Stop.
 func (s *Set) Go(f func(context.Context)) {
@@ -177,11 +187,21 @@ func (s *Set) Changed() <-chan struct{} {
 	return s.changed
 }
 
+// Watch raises task whenever the reconciler makes progress.
+func (s *Set) Watch(task *jobs.Task) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watchers = append(s.watchers, task)
+}
+
 func (s *Set) notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(s.changed)
 	s.changed = make(chan struct{})
+	for _, task := range s.watchers {
+		task.Raise()
+	}
 }
 
 // await waits for the reconciler until done reports true.
@@ -201,7 +221,9 @@ func (s *Set) await(ctx context.Context, done func() bool) error {
 // OnServing tells the set that the engine has begun to serve a volume. It does not block.
 func (s *Set) OnServing(id uuid.UUID) {
 	if v := s.Get(id); v != nil {
-		v.markUntidy()
+		v.tidied.Store(false)
+		v.chores.Retry()
+		v.flattening.Retry()
 		v.wake()
 	}
 }

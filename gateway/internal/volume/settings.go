@@ -56,10 +56,11 @@ func (v *Volume) latest() *catalog.Volume {
 }
 
 // applySettings gives the engine the catalogue's name and policy, unless a change is in progress.
-func (v *Volume) applySettings() {
+func (v *Volume) applySettings() error {
+	v.policyFailed.Store(false)
 	engine := v.Engine()
 	if engine == nil {
-		return
+		return nil
 	}
 	v.observeBucket()
 	engine.SetName(v.Name())
@@ -67,18 +68,20 @@ func (v *Volume) applySettings() {
 		engine.SetCompression(on)
 	}
 	if matches(engine, v.Entry()) || !v.settings.TryLock() {
-		return
+		return nil
 	}
 	defer v.settings.Unlock()
 	entry := v.latest() // Entry may predate a change that has just ended
 	if entry == nil || matches(engine, entry) {
-		return
+		return nil
 	}
 	v.WriteCache.Reconcile(entry)
+	defer v.contractChanged()
 	if err := setPolicy(engine, entry); err != nil {
-		v.set.opt.Logger.Error("cannot apply the volume's policy on this node", "volume", entry.Name, "err", err)
+		v.policyFailed.Store(true)
+		return fmt.Errorf("cannot apply the volume's policy: %w", err)
 	}
-	v.contractChanged()
+	return nil
 }
 
 func matches(engine *cache.Volume, entry *catalog.Volume) bool {

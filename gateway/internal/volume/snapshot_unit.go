@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,20 +12,23 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // loadWait is how long a command waits for a snapshot's map before the initiator is told to retry.
 const loadWait = 5 * time.Second
 
+var errUnmapped = errors.New("it was unmapped meanwhile")
+
 // snapshotUnit is the logical unit of a mapped snapshot. A snapshot never changes, so it has no
 // owner: every node reads it from the bucket.
 type snapshotUnit struct {
-	lun    catalog.LUN
-	unit   *scsi.LogicalUnit
-	cancel context.CancelFunc
+	lun     catalog.LUN
+	unit    *scsi.LogicalUnit
+	term    *jobs.Term // ends when it is unmapped
+	opening jobs.Task
 
 	reader    atomic.Pointer[cache.SnapshotReader]
 	attempted chan struct{} // closed after the first attempt to open the snapshot
@@ -47,7 +51,7 @@ func (s *Set) reconcileSnapshots(state *catalog.State) {
 	defer s.mu.Unlock()
 	for id, u := range s.snapshots {
 		if next[id] == nil {
-			u.cancel()
+			go u.term.End()
 		}
 	}
 	s.snapshots = next
@@ -59,35 +63,33 @@ func (s *Set) snapshotUnit(id uuid.UUID) *snapshotUnit {
 	return s.snapshots[id]
 }
 
+// newSnapshotUnit keeps a snapshot open until the unit's term ends.
 func (s *Set) newSnapshotUnit(lun catalog.LUN) *snapshotUnit {
-	ctx, cancel := context.WithCancel(s.ctx)
-	u := &snapshotUnit{lun: lun, cancel: cancel, attempted: make(chan struct{})}
-	u.unit, u.err = scsi.NewLogicalUnit(scsi.Options{
+	u := &snapshotUnit{lun: lun, term: s.term.For(jobs.Subject{Volume: lun.Volume.String()}), attempted: make(chan struct{})}
+	var first sync.Once
+	var invalid error
+	u.unit, invalid = scsi.NewLogicalUnit(scsi.Options{
 		Medium: u, Identity: scsi.Identity{UUID: lun.Unit()}, ReadOnly: true, Logger: s.opt.Logger.With("snapshot", lun.Snapshot.Name),
 	})
-	if u.err != nil {
-		close(u.attempted)
-	} else {
-		s.Go(func(context.Context) { s.serveSnapshot(ctx, u) })
-	}
-	return u
-}
-
-// serveSnapshot keeps a snapshot open until ctx ends.
-func (s *Set) serveSnapshot(ctx context.Context, u *snapshotUnit) {
-	release, err := s.openSnapshot(ctx, u)
-	u.err = err
-	close(u.attempted)
-	if err != nil && ctx.Err() == nil {
-		s.opt.Events.Emit("error", "snapshot_not_opened", u.lun.Volume, fmt.Sprintf("cannot open the mapped snapshot %s; retrying: %v", u.lun.Snapshot.Name, err))
-	}
-	for pause := backoff.New(minRetry, maxRetry); err != nil; release, err = s.openSnapshot(ctx, u) {
-		if pause.Wait(ctx) != nil {
-			return
+	u.term.Defer(func() { first.Do(func() { u.err = errUnmapped; close(u.attempted) }) })
+	u.opening.Raise()
+	u.term.Add(&u.opening, jobs.Job{Name: "snapshot-open", Retry: minRetry, MaxRetry: maxRetry, Run: func(ctx context.Context) error {
+		release, err := func() {}, invalid
+		if err == nil {
+			release, err = s.openSnapshot(ctx, u)
 		}
-	}
-	<-ctx.Done()
-	release()
+		if err == nil {
+			u.term.Defer(release)
+		}
+		first.Do(func() {
+			u.err = err
+			if close(u.attempted); err != nil && ctx.Err() == nil {
+				s.opt.Events.Emit("error", "snapshot_not_opened", lun.Volume, fmt.Sprintf("cannot open the mapped snapshot %s; retrying: %v", lun.Snapshot.Name, err))
+			}
+		})
+		return err
+	}})
+	return u
 }
 
 func (s *Set) openSnapshot(ctx context.Context, u *snapshotUnit) (release func(), err error) {
@@ -126,7 +128,7 @@ func (s *Set) snapshotBucket(ctx context.Context, lun catalog.LUN) (objectstore.
 func (s *Set) AwaitSnapshot(ctx context.Context, lun catalog.LUN) error {
 	u := s.snapshotUnit(lun.Unit())
 	if u == nil {
-		return errors.New("it was unmapped meanwhile")
+		return errUnmapped
 	}
 	select {
 	case <-u.attempted:

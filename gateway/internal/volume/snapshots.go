@@ -104,7 +104,7 @@ func (v *Volume) deleteSnapshot(ctx context.Context, name string, prepare func(*
 		v.announceSnapshot(s, "snapshot_deleted", "deleted")
 		_ = v.forgetSnapshot(s.ID) // otherwise tidy does
 		if s.Schedule == importpass.WholeSchedule {
-			v.needsTidying()
+			v.markUntidy()
 		}
 	}
 	return err

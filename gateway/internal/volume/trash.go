@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -196,22 +197,37 @@ func (c trashClock) observe(s *catalog.State, entries []*catalog.Volume, delay t
 	return due, next
 }
 
-// expireTrash counts down the deleted volumes among owned, and marks those for the purge whose
-// time is up. It returns when it has to be called again.
-func (s *Set) expireTrash(clock trashClock, owned []*Volume) time.Duration {
+// scheduleCountdown watches every change, because a hold on a deleted volume need not be in its entry.
+func (s *Set) scheduleCountdown() {
+	task, clock := new(jobs.Task), trashClock{}
+	var due time.Time
+	s.Watch(task)
+	s.term.Add(task, jobs.Job{
+		Name: "trash-countdown", MinPause: housekeepingPause, MaxRetry: maxRetry,
+		Next: func(time.Time) time.Time { return due },
+		Run:  func(context.Context) (err error) { due, err = s.expireTrash(clock); return err },
+	})
+}
+
+// expireTrash counts down this node's deleted volumes, and marks those for the purge whose time is
+// up. It returns when it has to be called again, or zero.
+func (s *Set) expireTrash(clock trashClock) (time.Time, error) {
+	var owned []*Volume
 	var entries []*catalog.Volume
-	for _, v := range owned {
-		if entry := v.Entry(); entry.Trashed() {
-			entries = append(entries, entry)
+	for _, v := range s.trashed.take(s) {
+		if entry := v.Entry(); entry.Trashed() && entry.Deleting == nil && v.Copy.Assigned() {
+			s.trashed.add(v.ID)
+			owned, entries = append(owned, v), append(entries, entry)
 		}
 	}
-	if len(entries)+len(clock) == 0 {
-		return countEvery
+	if len(entries) == 0 {
+		clear(clock)
+		return time.Time{}, nil
 	}
 	state := s.opt.Catalog.State()
 	due, next := clock.observe(&state, entries, s.opt.DeletionDelay, time.Now())
 	if len(due) == 0 {
-		return next
+		return time.Now().Add(next), nil
 	}
 	reached("trash: due")
 	owned = slices.DeleteFunc(owned, func(v *Volume) bool { _, ok := due[v.ID]; return !ok })
@@ -222,13 +238,10 @@ func (s *Set) expireTrash(clock trashClock, owned []*Volume) time.Duration {
 			}
 			return nil
 		}); err != nil {
-			if s.ctx.Err() == nil {
-				s.opt.Logger.Warn("cannot count down the deleted volumes; retrying", "err", err)
-			}
-			return maxRetry
+			return time.Now(), err
 		}
 	}
-	return next
+	return time.Now().Add(next), nil
 }
 
 // countDown does nothing if the volume has been undeleted, or counted elsewhere, since it was seen.

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/writecache"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/iser/scsi"
 )
 
@@ -32,15 +33,19 @@ type Volume struct {
 	traffic   [opWrite + 1]traffic
 	history   history
 	stall     atomic.Int64 // see noteStall
-	chartDue  time.Time    // only sampleHistory uses it
+	chartDue  time.Time    // only the sampling uses it
 	listed    time.Time    // when this process learned of the volume
 
-	kick     signal      // wakes the worker
-	idle     atomic.Bool // the worker has no goroutine
-	unlisted atomic.Bool // the catalogue no longer lists the volume
-	dropped  atomic.Bool // and the worker has ended
+	term                  *jobs.Term // ends once the volume is dropped
+	worker, chores        jobs.Task
+	flattening, releasing rareTask
+
+	unlisted     atomic.Bool // the catalogue no longer lists the volume
+	dropped      atomic.Bool // and the worker has finished
+	policyFailed atomic.Bool // the worker repeats applySettings
 
 	// Only the worker uses these.
+	previous   *Volume   // of the same UUID, until it is dropped
 	dropping   bool      // a drop has begun and not finished
 	tombstoned bool      // the bucket marks the volume as purged
 	pinFailed  bool      // and was reported
@@ -61,6 +66,7 @@ type Volume struct {
 	cloning        sync.Map    // the names of the temporary snapshots in use
 	tidied         atomic.Bool // see tidy
 	tidiedRetained int         // only tidy uses it
+	choresDue      time.Time   // only housekeeping uses it
 
 	mu        sync.Mutex // guards what follows
 	opened    bool       // the worker has tried to open the volume
@@ -69,15 +75,27 @@ type Volume struct {
 	deleteErr error     // of the last attempt
 }
 
+// rareTask is the task of a job that most volumes never need. It is added on its first request.
+type rareTask struct {
+	jobs.Task
+	added sync.Once
+}
+
+func (t *rareTask) request(term *jobs.Term, job jobs.Job) {
+	t.Raise()
+	t.added.Do(func() { term.Add(&t.Task, job) })
+}
+
 func (s *Set) newVolume(entry catalog.Volume) (*Volume, error) {
 	v := &Volume{
 		ID: entry.ID, WriteCache: writecache.New(s.opt.Catalog, &entry),
-		set: s, blockSize: entry.BlockSize, kick: make(signal, 1), listed: time.Now(),
+		set: s, blockSize: entry.BlockSize, listed: time.Now(),
 	}
 	v.size.Store(entry.SizeBytes)
 	v.entry.Store(&entry)
 	v.observeBucket()
 	v.stats.Store(s.stats.of(&entry))
+	v.term = s.term.For(jobs.Subject{Volume: v.ID.String()})
 	v.Copy = s.opt.Ownership.Bind(v)
 	options := scsi.Options{
 		Medium:       v.Medium(),

@@ -21,8 +21,8 @@ import (
 
 // assignedSchedules returns the groups whose first volume this node owns. Selections pause during a
 // change of role, when volumes arrive before their own schedules.
-func (a *Service) assignedSchedules() (assigned []catalog.Schedule, _ <-chan struct{}) {
-	changed, state := a.opt.Volumes.Changed(), a.opt.Catalog.State()
+func (a *Service) assignedSchedules() (assigned []catalog.Schedule) {
+	state := a.opt.Catalog.State()
 	for _, x := range state.ActiveSchedules() {
 		if x.Select != nil && state.Standby.Role.Changing() {
 			continue
@@ -33,7 +33,7 @@ func (a *Service) assignedSchedules() (assigned []catalog.Schedule, _ <-chan str
 			}
 		}
 	}
-	return assigned, changed
+	return assigned
 }
 
 // groupsOf splits the volumes of an active schedule into those that are taken together.

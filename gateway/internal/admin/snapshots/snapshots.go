@@ -39,7 +39,8 @@ func (a *Service) Init(o Options) {
 	a.opt = o
 	a.Scheduler = snapshot.Scheduler{Assigned: a.assignedSchedules, Confirm: a.confirmSchedule, Group: a.group, ExtendHistory: a.extendHistory, Now: o.Clock.Now, Earliest: o.Clock.Earliest, Event: o.Events.Emit}
 	a.Scheduler.WholePeriods = o.Config.DeletionDelay > 0
-	o.Volumes.Go(func(ctx context.Context) { o.Volumes.FlattenDeep(ctx, a.FlattenVolume) })
+	o.Volumes.Watch(&a.Scheduler.Reassign)
+	o.Volumes.Flatten = a.FlattenVolume
 }
 
 // requireBucket refuses at once what would otherwise wait for the end of an outage.
