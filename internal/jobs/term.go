@@ -132,10 +132,11 @@ func (t *Term) end() {
 }
 
 // Each keeps one term for each key, such as the buckets that a node looks after while it coordinates.
-// It asks for the keys after each period. begin must return a new result of t.For.
-func Each[K comparable](t *Term, period time.Duration, keys func() []K, begin func(K) *Term) {
-	terms := map[K]*Term{}
-	t.Tick(period, func(context.Context) {
+// It asks for the keys after each period, and when its result is raised. begin must return a new
+// result of t.For.
+func Each[K comparable](t *Term, period time.Duration, keys func() []K, begin func(K) *Term) *Task {
+	terms, task := map[K]*Term{}, new(Task)
+	t.Add(task, Job{Period: period, First: period, Run: func(context.Context) error {
 		wanted := keys()
 		for key, term := range terms {
 			if !slices.Contains(wanted, key) {
@@ -148,5 +149,7 @@ func Each[K comparable](t *Term, period time.Duration, keys func() []K, begin fu
 				terms[key] = begin(key)
 			}
 		}
-	})
+		return nil
+	}})
+	return task
 }
