@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/host"
+	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -77,6 +78,9 @@ func (n *Node) endJobs() {
 // outageExplains reports whether a job's failure is the symptom of another problem: a full disk, no
 // quorum, a volume that is not served, or the outage of a bucket or mirror that the subject depends on.
 func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
+	if standby.IsRefusal(err) {
+		return false
+	}
 	diskFull := func(f api.Fault) bool { return f.Type == "disk_low" || f.Type == "journal_disk_full" }
 	if of.Schedule != "" {
 		return false // snapshots are missing, whatever the cause
@@ -96,7 +100,7 @@ func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
 	}
 	isSubject := func(m catalog.Mirror) bool { return m.Name == of.Mirror || m.URL == url && !m.Switched }
 	if i := slices.IndexFunc(state.Mirrors, isSubject); i >= 0 {
-		if m := n.mirrors.Find(state.Mirrors[i].Name); m != nil && m.Err() != nil {
+		if m := n.mirrors.Find(state.Mirrors[i].Name); m != nil && m.Err() != nil && name != "mirror-probe" {
 			return true
 		}
 		url = state.Mirrors[i].Source

@@ -174,8 +174,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	if err := n.wire(mode); err != nil {
 		return nil, err
 	}
-	n.mirrors.Apply() // before a resumed purge deletes anything
-	n.background.Go(func() { n.mirrors.Run(n.ctx) })
+	n.mirrors.Schedule(n.term) // before a resumed purge deletes anything
 	if err := mode.start(ctx); err != nil {
 		return nil, err
 	}
@@ -199,7 +198,7 @@ func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
 	}
 	n.schedule(o.LogOutput)
 	n.background.Go(func() { n.super.KeepAlive(n.ctx, n.alive) })
-	n.background.Go(func() { n.parts.Switchover.Run(n.ctx) })
+	n.parts.Switchover.Schedule(n.term)
 	n.background.Go(func() { n.parts.Volumes.RequestUploads(n.ctx, n.uploadsWanted) })
 	if err := n.super.Notify("READY=1"); err != nil {
 		n.log.Warn("cannot notify the service manager", "err", err)

@@ -138,7 +138,7 @@ func (n *Node) newMirrors() {
 		},
 		NoteLoss: func(id uuid.UUID) { n.engine.NoteLoss(id) },
 		Leader:   func() bool { return n.monitor.Coordinator() },
-		Event:    n.events.Emit, Logger: n.log, Clock: n.clock,
+		Event:    n.events.Emit, Logger: n.log, Clock: n.clock, Jobs: n.jobs,
 		MemoryBytes: int64(n.cfg.MirrorMemory()) * 2 / 3, // the last third is for downloads
 	})}
 	n.mirrors.Ready = func() bool { return n.member == nil || n.member.Ready() == nil }

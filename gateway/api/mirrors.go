@@ -70,6 +70,8 @@ type MirrorHealth struct {
 	WithheldPurges []string `json:"withheld_purges,omitempty"`
 	// OnlyCopy means that the mirror has replaced its source, and has no mirror of its own.
 	OnlyCopy bool `json:"only_copy,omitempty"`
+	// Unreachable says why the node cannot reach the mirror, if it owns no volume that shows this.
+	Unreachable string `json:"unreachable,omitempty"`
 }
 
 // MirrorVerified counts what a verification has checked and repaired.

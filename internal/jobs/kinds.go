@@ -60,4 +60,21 @@ var Kinds = map[Name]Kind{
 	"volume-reconcile":    {Purpose: "opens, changes and deletes a volume to match the catalogue", Long: true},
 
 	// Mirrors and standby sites.
+	"mirror-probe":            {Purpose: "checks that a mirror is reachable and has not been emptied", Problem: "mirror_behind"},
+	"mirror-audit":            {Purpose: "looks for changes that others have made to a mirror"},
+	"mirror-scrub":            {Purpose: "reads a mirror's objects and replaces corrupt ones", Long: true},
+	"mirror-heartbeat":        {Purpose: "shows other sites that this one updates a mirror"},
+	"mirror-deletions":        {Purpose: "deletes from a mirror what was deleted from its source", Long: true},
+	"mirror-deletion-records": {Purpose: "stores the records of deletions that a mirror's source has refused"},
+	"mirror-deleted-volumes":  {Purpose: "copies volumes that were deleted without a purge to a mirror", Long: true},
+	"mirror-working-sets":     {Purpose: "copies the volumes' working sets to a mirror"},
+	"site-record":             {Purpose: "stores the site's record in a bucket", Problem: "node_impaired:site_record_failing", Grace: 5 * time.Minute},
+	"site-departure":          {Purpose: "updates the site's records in a bucket that its volumes have left"},
+	"standby-publishing":      {Purpose: "publishes the site's configuration and progress for a standby", Problem: "standby_behind"},
+	"standby-poll":            {Purpose: "reads the records of the active site", Problem: "standby_behind"},
+	"standby-catch-up":        {Purpose: "keeps the map of a followed volume current", Problem: "standby_behind", Long: true},
+	"standby-warming":         {Purpose: "caches the working set of a followed volume", Long: true},
+	"standby-access":          {Purpose: "checks the keys and permissions that a promotion needs", Problem: "standby_not_ready", Grace: 30 * time.Second},
+	"standby-revocations":     {Purpose: "revokes the tokens that the active site has revoked"},
+	"standby-cleanup":         {Purpose: "deletes the maps of volumes that are no longer followed", Local: true},
 }

@@ -237,7 +237,7 @@ func (b purgedOnly) PutIfAbsent(ctx context.Context, key string, body []byte) er
 	if t, err := readTombstone(ctx, b.source, id); err != nil {
 		return err
 	} else if t == nil {
-		return fmt.Errorf("%w: clone %s must be copied first", objectstore.ErrInvalid, id)
+		return fmt.Errorf("%w: %w: clone %s must be copied first", objectstore.ErrInvalid, ErrOutOfTurn, id)
 	}
 	return b.Bucket.PutIfAbsent(ctx, key, body)
 }

@@ -49,6 +49,11 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 // wholeMirrors finds the problems of a node's mirrors that belong to no volume.
 func (e *evaluation) wholeMirrors(all []api.MirrorHealth) {
 	for _, m := range all {
+		if m.Unreachable != "" {
+			f, _ := e.problem(api.ProblemMirrorBehind, m.Name)
+			f.Summary, f.Detail = "Mirror "+m.Name+" is unreachable, so it gets no deletions and may lack recent data.", m.Unreachable
+			f.Next, f.Command = "Check the mirror's store, network and credentials.", "isergate mirror list"
+		}
 		if m.UnsafeRule != "" {
 			f, _ := e.problem(api.ProblemMirrorBehind, m.Name+":lifecycle")
 			f.Summary, f.Detail = "The bucket of mirror "+m.Name+" expires or archives objects, so a restore from it may fail.", m.UnsafeRule

@@ -14,7 +14,6 @@ import (
 
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -75,7 +74,7 @@ func (m *Mirror) notePut(key string) {
 	defer m.mu.Unlock()
 	m.ledger.puts[key], m.ledger.witness = time.Now(), objectstore.Info{Key: key}
 	if len(m.ledger.puts) >= maxUnconfirmed {
-		m.audits.raise()
+		m.tasks.audit.Raise()
 	}
 }
 
@@ -88,25 +87,32 @@ func (b noted) Delete(ctx context.Context, keys ...string) error {
 	return b.Bucket.Delete(ctx, keys...)
 }
 
-// audit looks for changes that others have made to the mirror. Its requests follow the uploads.
-func (m *Mirror) audit() {
-	var turn uuid.UUID
-	for round := 1; m.audits.wait(m.ctx, m.set.opt.Probe) && m.awaitBucket(m.ctx) == nil; round++ {
-		ctx, cancel := context.WithTimeout(m.ctx, 5*probeEvery)
-		suspects, err := listRestored(ctx, m.To)
-		turn = m.nextStream(turn)
-		for _, id := range append(suspects, turn) {
-			err = errors.Join(err, m.checkIdle(ctx, id))
-		}
-		if round%marksEvery == 0 {
-			err = errors.Join(err, m.checkMarks(ctx))
-		}
-		if err = errors.Join(err, m.confirmPuts(ctx)); err != nil && m.ctx.Err() == nil {
-			m.log.Warn("cannot check the mirror's contents; will retry", "err", err)
-			_ = backoff.Sleep(m.ctx, time.Second) // the loop sees a stop
-		}
-		cancel()
+// auditor looks for changes that others have made to the mirror. Its requests follow the uploads.
+type auditor struct {
+	*Mirror
+	turn   uuid.UUID // the volume that was checked last
+	rounds int       // since checkMarks has succeeded
+}
+
+func (a *auditor) audit(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*probeEvery)
+	defer cancel()
+	suspects, err := listRestored(ctx, a.To)
+	a.turn = a.nextStream(a.turn)
+	for _, id := range append(suspects, a.turn) {
+		err = errors.Join(err, a.checkIdle(ctx, id))
 	}
+	if a.rounds++; a.rounds >= marksEvery {
+		if failed := a.checkMarks(ctx); failed != nil {
+			err = errors.Join(err, failed)
+		} else {
+			a.rounds = 0
+		}
+	}
+	err = errors.Join(err, a.confirmPuts(ctx))
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return errors.Join(err, a.rulesErr)
 }
 
 // nextStream returns the volume whose turn follows that of another.
@@ -229,7 +235,8 @@ func (m *Mirror) noteMissing(ctx context.Context, key string, put time.Time) {
 
 // forgetLocked voids all that is known of the mirror's contents.
 func (m *Mirror) forgetLocked() {
-	m.rescan, m.ledger = true, ledger{puts: map[string]time.Time{}}
+	m.ledger = ledger{puts: map[string]time.Time{}}
+	m.rescanLocked()
 	for _, s := range m.streams {
 		s.forgetLocked()
 	}

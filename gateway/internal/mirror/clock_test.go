@@ -51,7 +51,9 @@ func TestWrongClockDoesNotShortenTheDelay(t *testing.T) {
 				m := &Mirror{set: &Set{opt: Options{Clock: clock}}}
 				m.From, m.DeleteAfter, m.Secret = offClock{objectstore.NewMem(), c.storeAhead}, delay, []byte("secret")
 				clock.Shift(c.recorded)
-				m.record(t.Context(), &deletion{key: m.recordKey([16]byte{1})})
+				if err := m.record(t.Context(), &deletion{key: m.recordKey([16]byte{1})}); err != nil {
+					t.Fatal(err)
+				}
 				clock.Shift(c.swept)
 				var counts []int
 				for range 2 {

@@ -20,7 +20,6 @@ import (
 
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -94,7 +93,7 @@ func (m *Mirror) recordDeletion(ctx context.Context, keys []string) {
 		}
 	}
 	for id, keys := range byVolume {
-		m.record(ctx, &deletion{key: m.recordKey(id), Keys: keys})
+		_ = m.record(ctx, &deletion{key: m.recordKey(id), Keys: keys}) // a job retries
 	}
 }
 
@@ -103,25 +102,25 @@ func (m *Mirror) recordPurge(ctx context.Context, id uuid.UUID) error {
 	if err != nil && !errors.Is(err, objectstore.ErrCorrupt) && !errors.Is(err, objectstore.ErrNotFound) {
 		return err
 	}
-	m.record(ctx, &deletion{key: m.recordKey(id), Purge: &owners})
+	_ = m.record(ctx, &deletion{key: m.recordKey(id), Purge: &owners}) // a job retries
 	return nil
 }
 
 // record stores d, or keeps it for flushRecords. A lost record only leaves garbage in the mirror.
-func (m *Mirror) record(ctx context.Context, d *deletion) (stored bool) {
+func (m *Mirror) record(ctx context.Context, d *deletion) error {
 	err := m.From.PutIfAbsent(asMirror(ctx), d.key, d.encode(m.Secret))
 	if err == nil || errors.Is(err, objectstore.ErrExists) {
-		return true
+		return nil
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.unrecorded) < maxUnrecorded {
 		m.unrecorded = append(m.unrecorded, d)
 	}
-	return false
+	return err
 }
 
-func (m *Mirror) flushRecords(ctx context.Context) {
+func (m *Mirror) flushRecords(ctx context.Context) error {
 	for {
 		var d *deletion
 		m.mu.Lock()
@@ -129,8 +128,10 @@ func (m *Mirror) flushRecords(ctx context.Context) {
 			d, m.unrecorded = m.unrecorded[0], m.unrecorded[1:]
 		}
 		m.mu.Unlock()
-		if d == nil || !m.record(ctx, d) {
-			return
+		if d == nil {
+			return nil
+		} else if err := m.record(ctx, d); err != nil {
+			return err
 		}
 	}
 }
@@ -164,20 +165,25 @@ type sweeper struct {
 	passed    map[uuid.UUID]time.Time // the last successful pass, within the spacing
 }
 
-func newSweeper(m *Mirror) *sweeper {
-	spacing := min(max(m.DeleteAfter/8, minDelay), 24*time.Hour)
-	return &sweeper{
-		Mirror: m, every: min(spacing, time.Hour), spacing: spacing,
-		deleter: volumelog.NewDeleter(&m.pair), passed: map[uuid.UUID]time.Time{},
-	}
+func (m *Mirror) sweepSpacing() time.Duration {
+	return min(max(m.DeleteAfter/8, minDelay), 24*time.Hour)
 }
 
-// postponement spaces out the attempts for a volume whose copy still needs deleted objects.
-type postponement struct {
-	retry backoff.Backoff
-	until time.Time
-	last  string // the newest record that was due
+func (m *Mirror) sweepEvery() time.Duration {
+	return max(min(m.sweepSpacing(), time.Hour), m.set.opt.Poll)
+}
 
+func newSweeper(m *Mirror) *sweeper {
+	return &sweeper{Mirror: m, every: m.sweepEvery(), spacing: m.sweepSpacing(), deleter: volumelog.NewDeleter(&m.pair), passed: map[uuid.UUID]time.Time{}}
+}
+
+// postponement spaces out the attempts for a volume whose records remain. Each pause is as long as the
+// newest of them has been due, up to a day.
+type postponement struct {
+	last         string // the newest record that was due
+	since, until time.Time
+
+	failed   error       // of the last attempt
 	withheld error       // why the volume's purge was not passed on
 	unpinned []uuid.UUID // the ancestors that its copy needs without a pin
 }
@@ -185,6 +191,8 @@ type postponement struct {
 // errLivesThere withholds the purge of a volume that this site has restored from the mirror.
 var errLivesThere = fmt.Errorf("%w: this site keeps the volume there", volumelog.ErrDiverged)
 
+// sweep fails while the last attempt for any volume has failed. A retry attempts only the first of
+// those volumes ahead of its time, and the others once that one has succeeded.
 func (w *sweeper) sweep(ctx context.Context) error {
 	due, err := w.listDue(ctx)
 	if err != nil {
@@ -192,10 +200,14 @@ func (w *sweeper) sweep(ctx context.Context) error {
 	}
 	ids := slices.SortedFunc(maps.Keys(due), func(a, b uuid.UUID) int { return strings.Compare(due[a][0].Key, due[b][0].Key) })
 	postponed, spared, now := map[uuid.UUID]*postponement{}, map[uuid.UUID]bool{}, time.Now()
+	var retried *postponement
 	for _, id := range ids {
 		p, last := cmp.Or(w.postponed[id], new(postponement)), due[id][len(due[id])-1].Key
 		if p.last != last {
-			p.retry, p.last, p.until = backoff.New(w.every, 24*time.Hour), last, time.Time{}
+			p.last, p.since, p.until = last, now, time.Time{}
+		}
+		if p.failed != nil && retried == nil {
+			retried, p.until = p, time.Time{}
 		}
 		// A clone's purge is due before the deletions that the release of its pin has allowed.
 		if postponed[id] = p; !now.Before(p.until) && !w.set.opt.LivesIn(id, w.source) {
@@ -212,14 +224,22 @@ func (w *sweeper) sweep(ctx context.Context) error {
 	}))
 	var withheld []string
 	for _, id := range ids {
-		if p := postponed[id]; p.withheld != nil && p.withheld != errLivesThere {
+		p := postponed[id]
+		if p.withheld != nil && p.withheld != errLivesThere {
 			withheld = append(withheld, fmt.Sprintf("volume %s: %v", id, p.withheld))
+		}
+		if spared[id] {
+			p.failed = nil
+		} else if p.failed != nil {
+			if err = cmp.Or(err, fmt.Errorf("volume %s: %w", id, p.failed)); retried != nil && retried.failed == nil {
+				p.until = time.Time{}
+			}
 		}
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.postponed, w.withheld, w.swept = postponed, withheld, true
-	return nil
+	return err
 }
 
 // attemptAll carries out the records of some volumes. Those that have left the source go first and in
@@ -243,7 +263,7 @@ func (w *sweeper) attemptAll(ctx context.Context, now time.Time, due map[uuid.UU
 			return nil
 		})
 	}
-	_ = passes.Wait() // attempt logs the errors
+	_ = passes.Wait() // attempt keeps the errors
 	for i, id := range inUse {
 		if succeeded[i] {
 			w.passed[id] = now
@@ -264,18 +284,19 @@ func (w *sweeper) attempt(ctx context.Context, id uuid.UUID, records []objectsto
 		}
 		err, records = w.sweepVolume(ctx, id, records[:n]), records[n:]
 	}
-	switch delay := p.retry.Next(); {
+	pause := min(max(time.Since(p.since), w.every), 24*time.Hour)
+	switch p.failed = nil; {
 	case errors.Is(err, volumelog.ErrDiverged), errors.Is(err, volumelog.ErrHeld):
 		if p.withheld == nil {
 			w.set.opt.Event("warning", "mirror_diverged", id, fmt.Sprintf("the purge is not passed on to mirror %s: %v", w.Name, err))
 		}
-		p.withheld, p.until = err, time.Now().Add(min(delay, time.Hour))
+		p.withheld, pause = err, min(pause, time.Hour)
 	case err == nil:
-		p.withheld, p.until = nil, time.Now().Add(delay)
-	case ctx.Err() == nil:
-		w.log.Warn("cannot pass deletions on to the mirror; will retry", "uuid", id, "err", err)
-		p.until = time.Now().Add(delay)
+		p.withheld = nil
+	case !errors.Is(err, volumelog.ErrOutOfTurn): // a clone that is not copied yet shows its own lag
+		p.failed = err
 	}
+	p.until = time.Now().Add(pause)
 	return err == nil
 }
 

@@ -3,6 +3,7 @@ package mirror
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -14,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -119,6 +121,54 @@ func TestDeletedVolumeIsCompleted(t *testing.T) {
 		r.to.Down(nil)
 		time.Sleep(time.Minute)
 		r.rehearse(v.ID(), cache.RestoreOptions{})
+	})
+}
+
+func TestFailingSweepRetriesOneVolume(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		const volumes, sweeps = 6, 60
+		var all []*cache.Volume
+		for i := range volumes {
+			all = append(all, r.create(fmt.Sprint("v", i)))
+		}
+		r.wait(all...)
+		r.unwatch()
+		r.to.Add(faulty.Fault{Op: objectstore.OpDelete, Prefix: "volumes/", Err: objectstore.ErrDenied})
+		for _, v := range all {
+			r.purge(v)
+		}
+		time.Sleep(time.Hour)
+		each := len(r.list(r.first, "mirrors/")) / volumes
+		open, reads := make(chan struct{}), make(chan struct{}, volumes*sweeps*each)
+		close(open)
+		r.from.Add(faulty.Fault{Op: objectstore.OpGet, Prefix: "mirrors/", Action: faulty.Delay, Gate: open, Began: reads})
+		time.Sleep(sweeps * r.mirror.sweepEvery() / 2) // the least delay of a retry
+		job := r.mirror.tasks.sweep.Status()
+		if n := len(reads); n == 0 || !job.Lasting || !errors.Is(job.Err, objectstore.ErrDenied) || n > (sweeps+volumes)*each {
+			t.Errorf("%d records were read: %+v", n, job)
+		}
+		r.to.Clear()
+		time.Sleep(3 * r.mirror.sweepEvery())
+		if job, left := r.mirror.tasks.sweep.Status(), r.list(r.first, "mirrors/"); job.Err != nil || len(left) > 0 {
+			t.Errorf("records left: %v: %+v", left, job)
+		}
+	})
+}
+
+func TestDeletedVolumeIsNotCopiedDuringASweep(t *testing.T) {
+	run(t, nil, func(r *rig) {
+		v := r.create("v")
+		r.wait(v)
+		r.unwatch()
+		sweeping := make(chan struct{}, 1)
+		r.from.Add(faulty.Fault{Op: objectstore.OpGet, Prefix: "mirrors/", Action: faulty.Hang, Began: sweeping})
+		r.purge(v)
+		<-sweeping
+		before := r.mirror.tasks.orphans.Status().Succeeded
+		r.mirror.tasks.orphans.Raise()
+		if time.Sleep(time.Second); !r.mirror.tasks.orphans.Status().Succeeded.Equal(before) {
+			t.Error("the two jobs have overlapped")
+		}
 	})
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // MarkerKey names the object that marks a bucket as a mirror. Each node reads it once a minute, to
@@ -47,31 +46,24 @@ func SourceOf(ctx context.Context, b objectstore.Bucket) (string, error) {
 	return found.Source, nil
 }
 
-func (m *Mirror) watchBucket() {
-	retry := backoff.New(200*time.Millisecond, 5*time.Second)
-	var rulesRead time.Time
-	for m.awaitActive() {
-		if m.checkMarker(m.ctx) != nil {
-			if retry.Wait(m.ctx) != nil {
-				return
-			}
-			continue
-		}
-		retry.Reset()
-		if time.Since(rulesRead) >= rulesEvery && m.CheckRules(m.ctx) == nil {
-			rulesRead = time.Now()
-		}
-		if backoff.Sleep(m.ctx, time.Second) != nil || !m.probe.wait(m.ctx, m.set.opt.Probe) {
-			return
-		}
+// probe checks the marker, and once an hour the lifecycle rules.
+func (m *Mirror) probe(ctx context.Context) error {
+	m.mu.Lock()
+	active, rulesDue := m.active, time.Since(m.rulesAsked) >= rulesEvery
+	m.mu.Unlock()
+	if !active {
+		return nil
 	}
-}
-
-// awaitActive returns false if the mirror stops first.
-func (m *Mirror) awaitActive() bool {
+	if err := m.checkMarker(ctx); err != nil || !rulesDue {
+		return err
+	}
+	err := m.CheckRules(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.await(m.ctx, m.mu, func() bool { return m.active }) == nil
+	if m.rulesErr = err; err == nil {
+		m.rulesAsked = time.Now()
+	}
+	return nil
 }
 
 // CheckRules reads the mirror's lifecycle rules for Warnings. After an error the last answer holds.
@@ -115,8 +107,8 @@ func (m *Mirror) checkMarker(caller context.Context) error {
 	defer m.mu.Unlock()
 	if (m.down == nil) != (err == nil) {
 		m.log.Warn("mirror reachability changed", "reachable", err == nil, "err", err)
-		m.probe.raise()
-		m.chores.raise()
+		m.tasks.probe.Raise()
+		m.tasks.resume()
 	}
 	nonce := m.nonce
 	if m.down = err; err == nil {

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -51,6 +52,8 @@ type Config struct {
 	Imports func() []uuid.UUID
 	// Rules, if set, reads the lifecycle rules of To.
 	Rules func(context.Context) (objectstore.Retention, error)
+	// Explain, if set, describes a job's error without the mirror's keys. It is called with no lock held.
+	Explain func(*Mirror, error) string
 }
 
 // Duty is how much of a mirror's work falls to this site.
@@ -114,10 +117,12 @@ type Mirror struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
+	term    *jobs.Term
+	tasks   tasks
+	beats   heartbeats
 
-	syncs, scrubs, downloads    *semaphore.Weighted
-	poll, probe, chores, audits signal
-	polling                     sync.Mutex // orders the calls of reconcile
+	syncs, scrubs, downloads *semaphore.Weighted
+	polling                  sync.Mutex // orders the calls of reconcile
 
 	// Guarded by mu.
 	condition
@@ -131,23 +136,24 @@ type Mirror struct {
 	orphans    map[uuid.UUID]bool // deleted volumes to be copied
 	unrecorded []*deletion
 	ledger     ledger
-	lists      workingSets
-	active     bool     // the duty is not Inactive
-	rule       string   // the lifecycle rule that endangers the mirror's objects
-	withheld   []string // a line for each purge that was not passed on
-	rulesRead  bool     // rule is the store's answer
-	swept      bool     // withheld is the result of a sweep
+	active     bool      // the duty is not Inactive
+	rule       string    // the lifecycle rule that endangers the mirror's objects
+	withheld   []string  // a line for each purge that was not passed on
+	rulesRead  bool      // rule is the store's answer
+	rulesAsked time.Time // when a probe last got an answer
+	rulesErr   error     // of the last probe that asked; the audit reports it
+	swept      bool      // withheld is the result of a sweep
 }
 
 func newMirror(s *Set, c Config) *Mirror {
 	m := &Mirror{
 		Config: c, set: s, mu: &s.mu, source: c.From.URL(), log: s.opt.Logger.With("mirror", c.Name),
 		syncs: semaphore.NewWeighted(parallelSyncs), scrubs: semaphore.NewWeighted(parallelScrubs), downloads: semaphore.NewWeighted(s.opt.MemoryBytes / 2),
-		poll: make(signal, 1), probe: make(signal, 1), chores: make(signal, 1), audits: make(signal, 1),
 		ledger:  ledger{puts: map[string]time.Time{}},
 		streams: map[uuid.UUID]*stream{}, held: map[uuid.UUID]int{}, orphans: map[uuid.UUID]bool{},
 	}
 	m.ctx, m.cancel = context.WithCancel(asMirror(s.ctx))
+	m.term = s.opt.Jobs.Begin(m.ctx, jobs.Subject{Mirror: c.Name})
 	to := noted{objectstore.WithLimit(c.To, parallelPuts), m}
 	m.pair = volumelog.Pair{From: cached{c.From, m}, To: to, Owned: s.opt.Listed, Reserve: m.reserve, KeepsPins: s.opt.Level5, Compared: new(volumelog.Comparisons)}
 	m.pair.Pace = fair.NewPacer(m.rate).Charge
@@ -176,12 +182,6 @@ func (m *Mirror) canKeepLocked(bytes int64) bool {
 	return all <= limit && (m.kept+bytes)*int64(len(m.set.mirrors)) <= limit
 }
 
-func (m *Mirror) watchVolumes() {
-	for m.reconcile(); m.poll.wait(m.ctx, m.set.opt.Poll); {
-		m.reconcile()
-	}
-}
-
 // reconcile gives each volume that this node uploads a stream for its epoch, and ends all others.
 func (m *Mirror) reconcile() {
 	m.polling.Lock()
@@ -205,8 +205,12 @@ func (m *Mirror) reconcile() {
 	if m.active != active {
 		m.active, m.down, m.nonce, m.withheld = active, nil, "", nil
 		m.forgetLocked() // another site changes the mirror while this one is inactive
-		m.probe.raise()
+		m.tasks.probe.Retry()
+		m.tasks.duties.Raise()
 		m.broadcast()
+	}
+	if len(m.orphans) > 0 { // some wait for the end of their streams
+		m.tasks.orphans.Raise()
 	}
 	for id, s := range m.streams {
 		if owned[id].Writer != s.writer {
@@ -234,6 +238,17 @@ func (m *Mirror) Err() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.down
+}
+
+// Unreachable returns a lasting Err if this node leads, and has no volume whose Status shows it.
+func (m *Mirror) Unreachable() error {
+	probe, leads := m.tasks.probe.Status(), m.leads()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if probe.Lasting && leads && len(m.streams) == 0 {
+		return probe.Err
+	}
+	return nil
 }
 
 // Warnings returns the lifecycle rule that endangers the mirror's objects, if there is one, and a
@@ -403,28 +418,41 @@ func (m *Mirror) Verify(ctx context.Context, id uuid.UUID) (v Verified, err erro
 	s := cmp.Or(m.streams[id], new(stream))
 	filled, replaced := s.filled, s.replaced
 	m.mu.Unlock()
-	err = m.verify(ctx, id, func(volumelog.Position) bool { v.Read++; return true })
+	if err = m.verify(ctx, id, false, func(volumelog.Position) bool { v.Read++; return true }); err == nil {
+		m.tasks.scrubs.ask(id, nil)
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	v.Copied, v.Replaced = s.filled-filled, s.replaced-replaced
 	return v, err
 }
 
-func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumelog.Position) bool) error {
+// scrub is one volume's part of the job "mirror-scrub".
+func (m *Mirror) scrub(ctx context.Context, id uuid.UUID, selected func(volumelog.Position) bool) error {
+	if !m.set.opt.LivesIn(id, m.source) {
+		return nil
+	}
+	repair, err := m.repairRecords(ctx, id), m.verify(ctx, id, true, selected)
+	if errors.Is(err, objectstore.ErrArchived) || m.Status(id).State == Diverged { // Status reports those
+		return nil
+	}
+	return cmp.Or(err, repair)
+}
+
+func (m *Mirror) repairRecords(ctx context.Context, id uuid.UUID) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return m.pair.RepairRecords(ctx, id)
+}
+
+func (m *Mirror) verify(ctx context.Context, id uuid.UUID, scrub bool, selected func(volumelog.Position) bool) error {
 	read, job := m.pair.Verify, meter.Verify
-	if ctx == m.ctx {
+	if scrub {
 		read, job = m.pair.Scrub, meter.Scrub
 	}
 	m.mu.Lock()
-	s := m.streams[id]
-	if s != nil && s.scrubbing && ctx == m.ctx { // an outage must not pile the passes up
-		m.mu.Unlock()
-		return nil
-	} else if s != nil {
-		if s.scrubbing = true; s.archived != nil && ctx == m.ctx { // only a full pass can clear it
-			read, selected = m.pair.Verify, func(volumelog.Position) bool { return true }
-		}
-		defer s.change(func() { s.scrubbing = false })
+	if s := m.streams[id]; s != nil && s.archived != nil && scrub { // only a full pass can clear it
+		read, selected = m.pair.Verify, func(volumelog.Position) bool { return true }
 	}
 	m.mu.Unlock()
 	if err := m.scrubs.Acquire(ctx, 1); err != nil {
@@ -438,12 +466,12 @@ func (m *Mirror) verify(ctx context.Context, id uuid.UUID, selected func(volumel
 	defer m.mu.Unlock()
 	if s := m.streams[id]; s != nil {
 		if s.replaced += int64(repaired); err == nil || errors.Is(err, objectstore.ErrArchived) {
-			s.archived, s.readable = err, err == nil && (s.readable || s.archived != nil || ctx != m.ctx)
+			s.archived, s.readable = err, err == nil && (s.readable || s.archived != nil || !scrub)
 		}
-		s.requested = s.requested || ctx != m.ctx
+		s.requested = s.requested || !scrub
 		s.resyncLocked()
 	}
-	if err != nil || ctx == m.ctx {
+	if err != nil || scrub {
 		return err
 	}
 	return m.waitLocked(ctx, id, nil)

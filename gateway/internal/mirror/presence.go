@@ -32,43 +32,58 @@ const (
 	staleAfter = time.Minute
 )
 
-// beat stores heartbeats while this node leads. It deletes them when the mirror stops, so that a
-// restore after a clean shutdown does not wait.
-func (m *Mirror) beat() {
-	var last time.Time
-	for sent := 0; m.awaitBucket(m.ctx) == nil && m.ctx.Err() == nil; _ = backoff.Sleep(m.ctx, m.set.opt.Poll) {
-		if time.Since(last) < beatEvery || !m.set.opt.Level5() || !m.leads() {
-			continue
-		}
-		last = time.Now()
-		key := fmt.Sprintf("%s%016x", HeartbeatPrefix, last.UnixNano())
-		ctx, cancel := context.WithTimeout(m.ctx, beatTimeout)
-		if m.To.PutIfAbsent(ctx, key, []byte("alive\n")) == nil { // the probe reports an outage
-			if sent++; sent%keptBeats == 1 {
-				m.dropBeats(ctx, key)
-			}
-		}
-		cancel()
+// heartbeats is the state of the job that stores them.
+type heartbeats struct {
+	last      time.Time
+	sent      int
+	undropped error // why old ones remain; a full page of them would hide the new ones
+}
+
+// beat stores a heartbeat, and now and then deletes the old ones.
+func (m *Mirror) beat(ctx context.Context) error {
+	if !m.set.opt.Level5() || !m.leads() {
+		return nil
 	}
-	if time.Since(last) < staleAfter && m.Err() == nil {
+	ctx, cancel := context.WithTimeout(ctx, beatTimeout)
+	defer cancel()
+	h := &m.beats
+	h.last = time.Now()
+	key := fmt.Sprintf("%s%016x", HeartbeatPrefix, h.last.UnixNano())
+	if err := m.To.PutIfAbsent(ctx, key, []byte("alive\n")); err != nil {
+		return err
+	}
+	every := keptBeats
+	if h.undropped != nil {
+		every = 2 // within the grace period, so that one failure opens no problem
+	}
+	if h.sent++; h.sent%every == 1 {
+		h.undropped = m.dropBeats(ctx, key)
+	}
+	return h.undropped
+}
+
+// endBeats deletes the heartbeats when the mirror stops, so that a restore after a clean shutdown
+// does not wait.
+func (m *Mirror) endBeats() {
+	if time.Since(m.beats.last) < staleAfter && m.Err() == nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), time.Second)
 		defer cancel()
-		m.dropBeats(ctx, "")
+		_ = m.dropBeats(ctx, "") // the next leader deletes what remains
 	}
 }
 
-// dropBeats leaves what it cannot delete to the next call.
-func (m *Mirror) dropBeats(ctx context.Context, except string) {
-	page, _ := m.To.List(ctx, HeartbeatPrefix, "", listPage)
+func (m *Mirror) dropBeats(ctx context.Context, except string) error {
+	page, err := m.To.List(ctx, HeartbeatPrefix, "", listPage)
 	var keys []string
 	for _, o := range page {
 		if o.Key != except {
 			keys = append(keys, o.Key)
 		}
 	}
-	if len(keys) > 0 {
-		_ = m.To.Delete(ctx, keys...)
+	if len(keys) == 0 {
+		return err
 	}
+	return m.To.Delete(ctx, keys...)
 }
 
 // Watcher finds out whether a site is running. The zero value is ready, and safe for concurrent use.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -58,6 +59,8 @@ type Options struct {
 	NoteLoss func(uuid.UUID)
 	Event    func(severity, kind string, volume uuid.UUID, text string)
 	Logger   *slog.Logger
+	// Jobs may be nil.
+	Jobs *jobs.Scheduler
 	// Clock dates the deletions. It may be nil.
 	Clock *siteclock.Clock
 	// MemoryBytes bounds the uploads that all mirrors together keep in memory. Objects that they
@@ -112,6 +115,7 @@ func NewSet(o Options) *Set {
 		o.Event = func(string, string, uuid.UUID, string) {}
 	}
 	o.Logger, o.MemoryBytes = cmp.Or(o.Logger, slog.Default()), cmp.Or(o.MemoryBytes, 128<<20)
+	o.Jobs = cmp.Or(o.Jobs, &jobs.Scheduler{Logger: o.Logger})
 	s := &Set{opt: o, sending: map[location]int{}}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -126,11 +130,7 @@ func (s *Set) Add(c Config) *Mirror {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mirrors = append(slices.Clip(s.mirrors), m)
-	m.goLocked(m.watchVolumes)
-	m.goLocked(m.watchBucket)
-	m.goLocked(m.keepHouse)
-	m.goLocked(m.audit)
-	m.goLocked(m.beat)
+	m.schedule()
 	return m
 }
 
@@ -140,6 +140,7 @@ func (s *Set) Remove(m *Mirror) {
 	s.mirrors = slices.DeleteFunc(slices.Clone(s.mirrors), func(other *Mirror) bool { return other == m })
 	m.cancel()
 	s.mu.Unlock()
+	m.term.End()
 	m.running.Wait()
 }
 
@@ -186,60 +187,27 @@ func (s *Set) Repair(ctx context.Context, bucket string, volume uuid.UUID, key s
 }
 
 // RepairRecords has the mirrors of a bucket put a volume's lost wrapped key or disk record back. It
-// returns at once.
+// returns at once. A volume that stays locked asks again, and has a problem of its own.
 func (s *Set) RepairRecords(bucket string, volume uuid.UUID) {
-	s.goEach(bucket, volume, "cannot check a volume's records against the mirror", func(m *Mirror) error {
-		if m.Err() != nil {
-			return nil
+	for _, m := range s.of(bucket) {
+		s.mu.Lock()
+		if m.down == nil {
+			m.goLocked(func() {
+				if err := m.repairRecords(m.ctx, volume); err != nil && m.ctx.Err() == nil {
+					m.log.Warn("cannot check a volume's records against the mirror", "uuid", volume, "err", err)
+				}
+			})
 		}
-		ctx, cancel := context.WithTimeout(m.ctx, time.Minute) // a locked volume keeps asking
-		defer cancel()
-		return m.pair.RepairRecords(ctx, volume)
-	})
+		s.mu.Unlock()
+	}
 }
 
 // Scrub has each mirror of a bucket compare a volume with the source, and read the objects at the
 // selected positions. It returns at once.
 func (s *Set) Scrub(bucket string, volume uuid.UUID, selected func(volumelog.Position) bool) {
-	s.RepairRecords(bucket, volume)
-	s.goEach(bucket, volume, "cannot scrub the mirror; the next pass will retry", func(m *Mirror) error {
-		return m.verify(m.ctx, volume, selected)
-	})
-}
-
-// goEach runs f in the background for each mirror of a bucket, and logs a failure.
-func (s *Set) goEach(bucket string, volume uuid.UUID, failure string, f func(*Mirror) error) {
 	for _, m := range s.of(bucket) {
-		s.mu.Lock()
-		m.goLocked(func() {
-			if err := f(m); err != nil && m.ctx.Err() == nil {
-				m.log.Warn(failure, "uuid", volume, "err", err)
-			}
-		})
-		s.mu.Unlock()
+		m.tasks.scrubs.ask(volume, func(ctx context.Context) error { return m.scrub(ctx, volume, selected) })
 	}
-}
-
-// signal wakes a loop. It has a capacity of one.
-type signal chan struct{}
-
-func (s signal) raise() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-// wait returns false when ctx ends, and otherwise true after the signal or d.
-func (s signal) wait(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-s:
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }
 
 // condition announces changes of state that a mutex guards. Its methods need that mutex.

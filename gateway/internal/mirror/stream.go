@@ -84,7 +84,6 @@ type stream struct {
 	importing bool // see Config.Imports
 	marked    bool // a sync follows the record of that import's start
 	syncing   bool
-	scrubbing bool
 	running   bool
 	resting   bool // in the backoff after a failure
 	ended     bool
@@ -123,7 +122,7 @@ func (s *stream) addLocked(u *upload) {
 	case s.ended || s.diverged():
 		s.stale = true
 	case !u.log.IsZero() && u.log.Epoch != s.epoch:
-		s.m.poll.raise()
+		s.m.tasks.poll.Raise()
 		s.stale = true
 	case len(s.queue) >= maxQueue, len(s.queue) >= window && s.m.queued >= maxQueueAll:
 		s.stale = true
@@ -207,7 +206,7 @@ func (s *stream) run() {
 				s.interrupt = cancel
 			} else if s.ended {
 				delete(s.m.streams, s.id)
-				s.m.poll.raise()
+				s.m.tasks.poll.Raise()
 			}
 		})
 		if ctx == nil {
@@ -265,7 +264,7 @@ func (s *stream) settle(err error) (wait bool) {
 			if s.behind = cmp.Or(s.behind, time.Now()); !s.diverged() {
 				s.err = err
 			}
-			s.m.probe.raise()
+			s.m.tasks.probe.Raise()
 		}
 	})
 	switch diverged := errors.Is(err, volumelog.ErrDiverged); {

@@ -91,7 +91,7 @@ func (t *tap) Delete(ctx context.Context, keys ...string) error {
 	}
 	err := t.Bucket.Delete(ctx, keys...)
 	for _, m := range mirrors {
-		m.flushRecords(ctx) // a full store has room now
+		_ = m.flushRecords(ctx) // a full store has room now; a job retries
 	}
 	return err
 }
@@ -167,10 +167,10 @@ func (s *Set) stored(ctx context.Context, at location, k volumelog.Key, body []b
 		}
 		if k.Deletion {
 			m.orphans[k.Volume] = true
-			m.chores.raise()
+			m.tasks.orphans.Raise()
 		}
 		if m.streams[k.Volume] == nil && !k.Log.IsZero() && k.Log.Seq <= 1 {
-			m.poll.raise()
+			m.tasks.poll.Raise()
 		}
 		s.mu.Unlock()
 	}

@@ -1,20 +1,13 @@
 package mirror
 
 import (
-	"time"
+	"context"
+	"errors"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
-
-// workingSets is the state of the copying of working sets. They are only hints, so they bypass the
-// streams: no watermark, status or wait depends on them.
-type workingSets struct {
-	due     map[uuid.UUID]bool // the volumes whose lists may be newer in the source
-	running bool
-}
 
 // noteWorkingSets reports that a volume's lists may have changed in the bucket at url.
 func (s *Set) noteWorkingSets(url string, id uuid.UUID) {
@@ -23,46 +16,16 @@ func (s *Set) noteWorkingSets(url string, id uuid.UUID) {
 	}
 }
 
+// noteWorkingSets has a job copy a volume's lists. They are only hints, so they bypass the streams: no
+// watermark, status or wait depends on them.
 func (m *Mirror) noteWorkingSets(id uuid.UUID) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.lists.due == nil {
-		m.lists.due = map[uuid.UUID]bool{}
-	}
-	m.lists.due[id] = true
-	if !m.lists.running {
-		m.lists.running = m.goLocked(m.copyWorkingSets)
-	}
-}
-
-// copyWorkingSets runs until no volume is due. It retries transient errors. After any other, a list
-// waits for its next revision or the volume's next sync.
-func (m *Mirror) copyWorkingSets() {
-	for retry := backoff.New(time.Second, 10*time.Minute); ; {
-		m.mu.Lock()
-		due := m.lists.due
-		m.lists = workingSets{running: len(due) > 0}
-		m.mu.Unlock()
-		if len(due) == 0 {
-			return
+	m.tasks.lists.ask(id, func(ctx context.Context) error {
+		err := m.pair.CopyWorkingSets(ctx, id, m.syncedEpoch(id))
+		if errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, objectstore.ErrCorrupt) {
+			return nil // the next revision replaces the list
 		}
-		failed := false
-		for id := range due {
-			if m.awaitBucket(m.ctx) != nil || m.ctx.Err() != nil {
-				return
-			}
-			if err := m.pair.CopyWorkingSets(m.ctx, id, m.syncedEpoch(id)); err != nil {
-				m.log.Debug("cannot copy a working set to the mirror", "uuid", id, "err", err)
-				if objectstore.Classify(err) == objectstore.ClassTransient {
-					failed = true
-					m.noteWorkingSets(id)
-				}
-			}
-		}
-		if failed && retry.Wait(m.ctx) != nil {
-			return
-		}
-	}
+		return err
+	})
 }
 
 // syncedEpoch returns this node's epoch of a volume if the mirror is known to have it, or else 0.

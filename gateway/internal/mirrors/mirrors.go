@@ -18,8 +18,8 @@ import (
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirror"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // sourceRequests bounds a mirror's requests to its source.
@@ -54,11 +54,11 @@ type running struct {
 	bucket objectstore.Bucket
 }
 
-// Run follows the catalogue until ctx ends.
-func (s *Service) Run(ctx context.Context) {
-	for s.Apply(); backoff.Sleep(ctx, time.Second) == nil; {
-		s.Apply()
-	}
+// Schedule applies the catalogue now, and then follows it for the rest of the term. The mirrors run
+// until Close.
+func (s *Service) Schedule(term *jobs.Term) {
+	s.Apply()
+	term.Tick(time.Second, func(context.Context) { s.Apply() })
 }
 
 // Close stops all mirrors for good.
@@ -110,7 +110,7 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		return r.bucket, err
 	}
 	r.mirror = s.Set.Add(mirror.Config{
-		Name: entry.Name, DeleteAfter: max(entry.DeleteAfter, s.MinDelay), Secret: entry.RecordKey, Rate: r.rate.Load,
+		Name: entry.Name, DeleteAfter: max(entry.DeleteAfter, s.MinDelay), Secret: entry.RecordKey, Rate: r.rate.Load, Explain: s.Explain,
 		From: objectstore.WithLimit(s.Buckets.Untapped(entry.Source), sourceRequests),
 		To:   &buckets.Lazy{Location: func() string { return entry.URL }, Open: open},
 		Duty: func() mirror.Duty { return s.Duty(&entry) },
@@ -161,10 +161,13 @@ func (s *Service) Health() (all []api.MirrorHealth) {
 		h := api.MirrorHealth{Name: entry.Name}
 		if m := s.Find(entry.Name); m != nil && s.Duty(&entry) != mirror.Inactive {
 			h.UnsafeRule, h.WithheldPurges = m.Warnings()
+			if err := m.Unreachable(); err != nil {
+				h.Unreachable = err.Error()
+			}
 		}
 		h.OnlyCopy = entry.Switched && state.Standby.Role != catalog.Following &&
 			!slices.ContainsFunc(state.Mirrors, func(m catalog.Mirror) bool { return m.Source == entry.URL })
-		if h.UnsafeRule != "" || len(h.WithheldPurges) > 0 || h.OnlyCopy {
+		if h.UnsafeRule != "" || len(h.WithheldPurges) > 0 || h.OnlyCopy || h.Unreachable != "" {
 			all = append(all, h)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -17,6 +16,8 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -34,11 +35,11 @@ type FollowerOptions struct {
 	Open func(ctx context.Context, url string) (objectstore.Bucket, error)
 	// OpenWritable opens a bucket without a request. The follower closes it, and changes nothing there.
 	OpenWritable func(context.Context, *catalog.Mirror) (objectstore.Bucket, error)
-	// Polled, if set, is called with the newest configuration after each poll that has read it.
-	Polled func(url string, site *Site)
+	// Revoke is called with the newest configuration after each poll that has read it, and
+	// again after an error. Calls may overlap.
+	Revoke func(url string, site *Site) error
 	Keys   *volumelog.KeyRing
 	Event  func(severity, kind string, volume uuid.UUID, text string)
-	Logger *slog.Logger
 }
 
 // Follower keeps one node's share of the volumes current while the site's role is catalog.Following.
@@ -47,23 +48,28 @@ type Follower struct {
 
 	current atomic.Pointer[session] // nil unless the site follows
 
-	turn    chan struct{} // a lock, held while a session begins or ends; guards what follows
-	swept   bool          // no state of followed volumes is left
-	stopped bool
+	turn  chan struct{} // a lock, held while a session begins or ends; guards what follows
+	term  *jobs.Term    // nil before Schedule and after the term
+	swept bool          // the cleanup has been asked to drop all followed volumes
+
+	cleanup jobs.Task
 }
 
-// NewFollower returns a follower that does nothing until Run or Poll.
+// NewFollower returns a follower that does nothing until Schedule.
 func NewFollower(o FollowerOptions) *Follower { return &Follower{opt: o, turn: make(chan struct{}, 1)} }
 
-// Run follows until ctx ends.
-func (f *Follower) Run(ctx context.Context) {
-	for f.Apply(); backoff.Sleep(ctx, interval) == nil; {
+// Schedule follows the site's role for the rest of the term.
+func (f *Follower) Schedule(term *jobs.Term) {
+	setTerm := func(t *jobs.Term) {
+		f.turn <- struct{}{}
+		f.term = t
+		<-f.turn
 		f.Apply()
 	}
-	f.turn <- struct{}{}
-	f.stopped = true
-	<-f.turn
-	f.Apply()
+	term.Defer(func() { setTerm(nil) })
+	term.Add(&f.cleanup, jobs.Job{Name: "standby-cleanup", Run: f.dropUnfollowed})
+	term.Tick(interval, func(context.Context) { f.Apply() })
+	setTerm(term)
 }
 
 // Apply starts or ends following, as the catalogue says. No volume is followed when it returns,
@@ -73,32 +79,49 @@ func (f *Follower) Apply() {
 	defer func() { <-f.turn }()
 	state := f.opt.State()
 	role := state.Standby
-	following := role.Role == catalog.Following && !f.stopped
+	following := role.Role == catalog.Following && f.term != nil
 	if s := f.current.Load(); s != nil && (!following || s.url != role.URL) {
 		f.current.Store(nil)
-		s.close()
+		s.term.End()
 	}
 	switch {
 	case following && f.current.Load() == nil:
-		f.current.Store(newSession(&f.opt, role.URL))
+		f.current.Store(newSession(f, role.URL))
 		f.swept = false
-	case !following && !f.stopped && !f.swept && role.Role != catalog.Promoting && role != (catalog.Standby{}):
+	case !following && !f.swept && role.Role != catalog.Promoting && role != (catalog.Standby{}):
 		f.swept = true
-		f.opt.sweep(func(id uuid.UUID) bool { return state.VolumeByID(id) != nil })
+		f.cleanup.Raise()
 	}
 }
 
-func (o *FollowerOptions) sweep(keep func(uuid.UUID) bool) {
-	if err := o.Engine.DropFollowed(keep); err != nil {
-		o.Logger.Warn("cannot delete the maps of volumes that are no longer followed", "err", err)
+// dropUnfollowed deletes the saved maps that neither this node's share nor a promotion needs.
+func (f *Follower) dropUnfollowed(ctx context.Context) error {
+	drop := func(share map[uuid.UUID]*volume) error {
+		state := f.opt.State()
+		return f.opt.Engine.DropFollowed(func(id uuid.UUID) bool { return share[id] != nil || state.VolumeByID(id) != nil })
 	}
+	if s := f.current.Load(); s != nil {
+		return s.betweenPolls(ctx, func(context.Context) error {
+			if !s.shared {
+				return nil // assign asks again
+			}
+			return drop(s.volumes)
+		})
+	}
+	f.turn <- struct{}{}
+	defer func() { <-f.turn }()
+	if role := f.opt.State().Standby.Role; !f.swept || role == catalog.Following || role == catalog.Promoting {
+		f.swept = false // Apply asks again
+		return nil
+	}
+	return drop(nil)
 }
 
 // Poll reads the active site's newest records now. Status reports a failure.
 func (f *Follower) Poll(ctx context.Context) {
 	f.Apply()
 	if s := f.current.Load(); s != nil {
-		s.poll(ctx)
+		s.pollNow(ctx)
 	}
 }
 
@@ -117,7 +140,7 @@ func (f *Follower) StillWriting(ctx context.Context) bool {
 		if handedOver || time.Since(busy) >= busyFor || backoff.Sleep(ctx, interval/8) != nil {
 			break
 		}
-		s.poll(ctx)
+		s.pollNow(ctx)
 	}
 	return false
 }
@@ -135,21 +158,22 @@ func NodeOf(volume uuid.UUID, nodes []uuid.UUID) (best uuid.UUID) {
 
 // session follows one bucket.
 type session struct {
-	opt     *FollowerOptions
-	url     string
-	began   time.Time
-	ctx     context.Context
-	cancel  context.CancelFunc
-	running sync.WaitGroup
+	opt   *FollowerOptions
+	url   string
+	began time.Time
+	term  *jobs.Term
+
+	polls, access, revocations jobs.Task
+	cleanup                    *jobs.Task
 
 	catching, warming chan struct{} // slots
 
-	turn      chan struct{} // a lock; guards the rest of this block
+	// Only poll changes these.
 	bucket    objectstore.Bucket
 	configKey volumelog.SiteKey
+	shared    bool // volumes is this node's share
 	feeds     map[string]*received[feed]
 	hot       map[string]*received[hotSets]
-	swept     bool
 
 	mu         sync.Mutex // guards what follows, and the fields of each volume
 	site       *Site
@@ -157,9 +181,6 @@ type session struct {
 	changed    time.Time // when a volume last had news
 	busy       time.Time // of the newest feed that shows writes
 	configured time.Time // when site was read
-	denied     []string  // the keys and permissions that this node lacks
-	err        error     // of the last poll
-	failing    time.Time
 	volumes    map[uuid.UUID]*volume
 }
 
@@ -170,19 +191,27 @@ type received[T any] struct {
 	record T
 }
 
-func newSession(o *FollowerOptions, url string) *session {
+func newSession(f *Follower, url string) *session {
 	s := &session{
-		opt: o, url: url, began: time.Now(), turn: make(chan struct{}, 1), catching: make(chan struct{}, 16), warming: make(chan struct{}, 8),
+		opt: &f.opt, url: url, began: time.Now(), term: f.term.For(jobs.Subject{Bucket: url}), cleanup: &f.cleanup,
+		catching: make(chan struct{}, 16), warming: make(chan struct{}, 8),
 		feeds: map[string]*received[feed]{}, hot: map[string]*received[hotSets]{}, volumes: map[uuid.UUID]*volume{},
 	}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.running.Go(func() {
-		for s.poll(s.ctx); backoff.Sleep(s.ctx, s.pause()) == nil; {
-			s.poll(s.ctx)
-		}
-	})
-	s.running.Go(s.watchAccess)
+	s.term.Defer(s.close)
+	s.term.Add(&s.revocations, jobs.Job{Name: "standby-revocations", Run: s.revoke})
+	s.term.Add(&s.polls, paced("standby-poll", 0, s.poll, func(error) time.Duration { return s.pause() }))
+	s.scheduleAccess()
 	return s
+}
+
+// paced returns a job that chooses the pause after each run.
+func paced(name jobs.Name, first time.Duration, run func(context.Context) error, pause func(error) time.Duration) jobs.Job {
+	due := time.Now().Add(first)
+	return jobs.Job{Name: name, Period: idlePoll, MaxRetry: interval, Next: func(time.Time) time.Time { return due }, Run: func(ctx context.Context) error {
+		err := run(ctx)
+		due = time.Now().Add(pause(err))
+		return err
+	}}
 }
 
 func (s *session) pause() time.Duration {
@@ -194,39 +223,57 @@ func (s *session) pause() time.Duration {
 	return idlePoll
 }
 
+// close saves the maps. It runs when all jobs have ended.
 func (s *session) close() {
-	s.cancel()
-	s.turn <- struct{}{} // for good
-	s.running.Wait()
+	fleet.ForAll(slices.Collect(maps.Values(s.volumes)), len(s.volumes), func(_ int, v *volume) {
+		if v.follower != nil {
+			v.follower.Close()
+		}
+	})
 	if s.bucket != nil {
 		_ = s.bucket.Close() // it only frees connections
 	}
 }
 
-func (s *session) poll(caller context.Context) {
+// betweenPolls calls f in place of a poll, unless the session ends first.
+func (s *session) betweenPolls(ctx context.Context, f func(context.Context) error) error {
+	return s.polls.Do(ctx, func() error {
+		if s.polls.Status().Name == "" {
+			return jobs.Wait(context.Canceled)
+		}
+		return nil
+	}, f)
+}
+
+func (s *session) pollNow(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*requestWait) // a running poll comes first
+	defer cancel()
+	_ = s.betweenPolls(ctx, func(ctx context.Context) error { // Status reports a failure
+		if err := s.poll(ctx); ctx.Err() == nil {
+			return s.polls.Record(err)
+		}
+		return nil
+	})
+}
+
+func (s *session) poll(caller context.Context) error {
 	ctx, cancel := context.WithTimeout(caller, requestWait)
 	defer cancel()
-	defer context.AfterFunc(s.ctx, cancel)()
-	release, err := take(ctx, s.turn)
-	if err != nil {
-		return
-	}
-	defer release()
-	err = s.read(ctx)
+	err := s.read(ctx)
 	if errors.Is(err, objectstore.ErrNotFound) { // replaced since the listing
 		err = s.read(ctx)
 	}
-	if caller.Err() != nil || s.ctx.Err() != nil {
-		return
+	if caller.Err() == nil {
+		s.assign()
 	}
-	s.assign()
+	return err
+}
+
+func (s *session) revoke(context.Context) error {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.err = err; err == nil {
-		s.failing = time.Time{}
-	} else if s.failing.IsZero() {
-		s.failing = time.Now()
-	}
+	site := s.site
+	s.mu.Unlock()
+	return s.opt.Revoke(s.url, site)
 }
 
 // read makes one listing, and fetches the records that are new.
@@ -249,9 +296,7 @@ func (s *session) read(ctx context.Context) (err error) {
 		s.site, s.configKey, s.configured = site, key, time.Now()
 		s.mu.Unlock()
 	}
-	if s.opt.Polled != nil {
-		s.opt.Polled(s.url, site)
-	}
+	_ = s.revocations.Record(s.revoke(ctx)) // its job retries
 	defer s.noteWrites(maps.Clone(s.feeds))
 	return errors.Join(
 		receive(ctx, s, l.ofNodes(feedPrefix, site.Term), s.feeds, func(f feed) time.Time { return f.Time }),
@@ -322,16 +367,22 @@ func (s *session) assign() {
 			s.changed = time.Now()
 		}
 	}
+	var left []*volume
 	for id, v := range s.volumes {
 		if !share[id] {
-			v.cancel()
+			left = append(left, v)
 			delete(s.volumes, id)
 		}
 	}
+	if !s.shared && slices.Contains(nodes, state.Node) { // the share may have changed while this node was down
+		s.shared = true
+		s.cleanup.Raise()
+	}
 	s.mu.Unlock()
-	if !s.swept && slices.Contains(nodes, state.Node) { // the share may have changed while this node was down
-		s.swept = true
-		s.opt.sweep(func(id uuid.UUID) bool { return share[id] || state.VolumeByID(id) != nil })
+	for _, v := range left {
+		if v.term.End(); v.follower != nil && v.follower.Drop() != nil {
+			s.cleanup.Raise()
+		}
 	}
 }
 

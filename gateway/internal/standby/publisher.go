@@ -17,8 +17,9 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/internal/jobs"
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -66,7 +67,7 @@ type Publisher struct {
 	hot    hotScanner
 	age    ageGuard
 
-	mu      sync.Mutex // guards outlets, and the health of each
+	mu      sync.Mutex // guards outlets, and their takenOver
 	outlets map[Destination]*outlet
 }
 
@@ -75,10 +76,8 @@ type outlet struct {
 	Destination
 	turn chan struct{} // a lock; guards written
 	written
-	busy bool // a background round is running
 
-	err       error
-	failing   time.Time
+	task      jobs.Task
 	takenOver bool
 }
 
@@ -94,52 +93,53 @@ type written struct {
 	hot       hotSets
 }
 
-// NewPublisher returns a publisher that does nothing until Run or Publish.
+// NewPublisher returns a publisher that does nothing until Schedule or Publish.
 func NewPublisher(source Source, keys *volumelog.KeyRing) *Publisher {
 	return &Publisher{source: source, keys: keys, outlets: map[Destination]*outlet{}}
 }
 
-// Run publishes changes until ctx ends. A slow bucket delays no other.
-func (p *Publisher) Run(ctx context.Context) {
-	var rounds sync.WaitGroup
-	defer rounds.Wait()
-	var last []*outlet
-	for backoff.Sleep(ctx, interval) == nil {
-		current := p.current()
-		for _, o := range last {
-			if !slices.ContainsFunc(current, func(x *outlet) bool { return x.URL == o.URL }) {
-				rounds.Go(func() { p.leave(ctx, o) })
-			}
-		}
-		last = current
-		for _, o := range current {
-			p.mu.Lock()
-			if !o.busy {
-				o.busy = true
-				rounds.Go(func() {
-					_ = p.round(ctx, o, false) // Health reports it
-					p.mu.Lock()
-					defer p.mu.Unlock()
-					o.busy = false
-				})
-			}
-			p.mu.Unlock()
-		}
+// Schedule publishes changes for the rest of the term. Each bucket has a job, so a slow one delays no other.
+func (p *Publisher) Schedule(term *jobs.Term) {
+	jobs.Each(term, interval, p.current, func(o *outlet) *jobs.Term {
+		t := term.For(jobs.Subject{Bucket: o.URL})
+		t.Defer(func() { depart(term, o.URL, func(ctx context.Context) error { return p.leave(ctx, o) }) })
+		var began time.Time
+		t.Add(&o.task, jobs.Job{
+			Name: "standby-publishing", Period: interval,
+			Next: func(time.Time) time.Time { return began.Add(interval) }, // StillWriting counts on this rate
+			Run: func(ctx context.Context) error {
+				began = time.Now()
+				return outcome(p.round(meter.WithJob(ctx, meter.Standby), o, false))
+			},
+		})
+		return t
+	})
+}
+
+// outcome is the result of a round for its job. A site that is taken over has nothing to publish.
+func outcome(err error) error {
+	if errors.Is(err, ErrTakenOver) {
+		return nil
 	}
+	return err
+}
+
+// depart retries work in a bucket that the site has left. Such a bucket may be lost for good, so only
+// a denied request can open a problem.
+func depart(term *jobs.Term, url string, work func(context.Context) error) {
+	term.For(jobs.Subject{Bucket: url}).Once(jobs.Job{Name: "site-departure", Retry: interval, MaxRetry: heartbeat, Run: func(ctx context.Context) error {
+		err := outcome(work(meter.WithJob(ctx, meter.Standby)))
+		if errors.Is(err, objectstore.ErrDenied) {
+			return err
+		}
+		return jobs.Wait(err)
+	}})
 }
 
 // leave stores a last configuration in a bucket whose volumes are all gone, while the site has volumes
 // elsewhere. The previous one would tell a standby that it lacks nothing. A move leaves its own mark.
-// It retries until the record is stored or no longer needed. Meanwhile a standby sees the reports stop.
-func (p *Publisher) leave(ctx context.Context, o *outlet) {
-	for pause := backoff.New(interval, heartbeat); ; {
-		if err := p.tryLeave(ctx, o); err == nil || errors.Is(err, ErrTakenOver) || pause.Wait(ctx) != nil {
-			return
-		}
-	}
-}
-
-func (p *Publisher) tryLeave(ctx context.Context, o *outlet) error {
+// Until it has succeeded, a standby sees the reports stop.
+func (p *Publisher) leave(ctx context.Context, o *outlet) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
 	release, err := take(ctx, o.turn)
@@ -194,7 +194,10 @@ func (p *Publisher) Publish(ctx context.Context) map[string]error {
 	if p.hot.expire(); len(outlets) > 0 {
 		p.saveWorkingSets(ctx)
 	}
-	fleet.ForAll(outlets, len(outlets), func(i int, o *outlet) { errs[i] = p.round(ctx, o, true) })
+	fleet.ForAll(outlets, len(outlets), func(i int, o *outlet) {
+		errs[i] = p.round(ctx, o, true)
+		_ = o.task.Record(outcome(errs[i]))
+	})
 	failed := map[string]error{}
 	for i, err := range errs {
 		if err != nil {
@@ -236,12 +239,8 @@ func (p *Publisher) round(ctx context.Context, o *outlet, all bool) error {
 		}
 	}
 	p.mu.Lock()
-	if o.err = err; err == nil {
-		o.failing, o.takenOver = time.Time{}, false
-	} else if errors.Is(err, ErrTakenOver) {
-		o.failing, o.takenOver = time.Time{}, true
-	} else if o.failing.IsZero() {
-		o.failing = time.Now()
+	if outcome(err) == nil {
+		o.takenOver = err != nil
 	}
 	p.mu.Unlock()
 	if errors.Is(err, ErrTakenOver) {
@@ -405,9 +404,13 @@ func (p *Publisher) Health() (h api.StandbyHealth) {
 			if h.TakenOverIn == "" || o.Mirror == "" { // the promoted site also claims the mirrors that it has inherited
 				h.TakenOverIn = o.URL
 			}
-		} else if !o.failing.IsZero() && time.Since(o.failing) >= behindAfter {
-			h.Behind, h.BehindSince = fmt.Sprintf("cannot publish in %s: %v", api.ReadableURLs(o.URL), o.err), new(o.failing.UTC())
+		} else if job := o.task.Status(); failsLong(job) {
+			h.Behind, h.BehindSince = fmt.Sprintf("cannot publish in %s: %v", api.ReadableURLs(o.URL), job.Err), new(job.Since.UTC())
 		}
 	}
 	return h
 }
+
+// failsLong reports whether a job has failed for behindAfter. An outage is no excuse: it leaves the
+// standby behind too.
+func failsLong(job jobs.Status) bool { return job.Err != nil && time.Since(job.Since) >= behindAfter }

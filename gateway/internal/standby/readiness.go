@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,14 +17,14 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 const (
 	accessEvery = 15 * time.Minute // between two checks of access that succeed
-	accessRetry = 30 * time.Second // after one that fails; the second failure is a problem
+	accessRetry = 30 * time.Second // after one that fails; the job's grace period makes the second failure a problem
 	maxClaim    = 64 << 10
 )
 
@@ -152,32 +153,35 @@ func (a *access) rewriteClaim(ctx context.Context, m *catalog.Mirror, term uint6
 	return err
 }
 
-// watchAccess keeps s.denied current until the session ends.
-func (s *session) watchAccess() {
+// scheduleAccess adds a job whose error has a line for each key or permission that this node lacks.
+func (s *session) scheduleAccess() {
 	a := access{opt: s.opt}
 	var writable time.Time
 	var checked []catalog.Mirror
-	for pause := interval; backoff.Sleep(s.ctx, pause) == nil; {
+	var failed []string
+	s.term.Add(&s.access, paced("standby-access", interval, func(ctx context.Context) error {
 		s.mu.Lock()
-		site, readable := s.site, s.err == nil
+		site := s.site
 		s.mu.Unlock()
-		if site == nil || !readable { // standby_behind reports that
-			continue
+		if failed = nil; site == nil || s.polls.Status().Err != nil { // standby_behind reports that
+			return jobs.Wait(errors.New("the active site's records have not been read"))
 		}
-		var failed []string
 		if carried := site.CarriedMirrors(); time.Since(writable) >= accessEvery || !reflect.DeepEqual(carried, checked) {
-			if failed = a.checkWrites(s.ctx, s.url, site); len(failed) == 0 {
+			if failed = a.checkWrites(ctx, s.url, site); len(failed) == 0 {
 				writable, checked = time.Now(), carried
 			}
 		}
-		failed = append(failed, a.checkKeys(s.ctx, s.bucket, site)...)
-		s.mu.Lock()
-		if len(failed) == 0 || pause == accessRetry {
-			s.denied = failed
+		if failed = append(failed, a.checkKeys(ctx, s.bucket, site)...); len(failed) > 0 {
+			return refusal{errors.New(strings.Join(failed, "\n"))}
 		}
-		s.mu.Unlock()
-		if pause = idlePoll; len(failed) > 0 {
-			pause = accessRetry
+		return nil
+	}, func(err error) time.Duration {
+		switch {
+		case len(failed) > 0:
+			return accessRetry
+		case err != nil:
+			return interval
 		}
-	}
+		return idlePoll
+	}))
 }

@@ -103,7 +103,7 @@ func (r *Recorder) hasStored(ctx context.Context, c *recordCopy) bool {
 	}
 	defer release()
 	record, _ := r.build(new(r.p.source.State()), c.Destination) // an incomplete one is stored too
-	return c.failures == 0 && reflect.DeepEqual(record, c.stored)
+	return !c.compared.IsZero() && reflect.DeepEqual(record, c.stored)
 }
 
 // verification is the last result of Verify in one bucket.

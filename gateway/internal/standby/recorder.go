@@ -14,16 +14,16 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/jobs"
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 const (
-	recheckEvery = time.Hour       // between two reads of an unchanged record
-	refusedAfter = 5 * time.Minute // until a store that refuses the record is a problem
-	markAttempts = 3               // in a bucket that the site has left, and that may be lost
+	recheckEvery = time.Hour // between two reads of an unchanged record
+	markAttempts = 3         // in a bucket that the site has left, and that may be lost
 )
 
 // RecorderOptions add what a record has beyond the published configuration.
@@ -41,9 +41,10 @@ type Recorder struct {
 
 	verified sync.Map // a *verification by URL
 
-	mu       sync.Mutex // guards copies, their fields below turn, and reported
-	copies   map[Destination]*recordCopy
-	reported bool // site_record_failing is open
+	reported bool // site_record_failing is open; only report uses it
+
+	mu     sync.Mutex // guards copies
+	copies map[Destination]*recordCopy
 }
 
 // recordCopy is the state of the record in one bucket.
@@ -54,45 +55,40 @@ type recordCopy struct {
 	key       volumelog.SiteKey
 	masterKey string
 	revision  uint64    // of the catalogue, when it was last compared
-	compared  time.Time // then
+	compared  time.Time // then; zero after a failure
 	listed    time.Time
-	failures  int
-	retry     time.Time
 
-	busy    bool
-	refused time.Time // since when the store lists, but does not store
-	err     error
+	task jobs.Task
 }
 
-// NewRecorder returns a recorder that does nothing until Run or Store.
+// NewRecorder returns a recorder that does nothing until Schedule or Store.
 func (p *Publisher) NewRecorder(o RecorderOptions) *Recorder {
 	return &Recorder{opt: o, p: p, copies: map[Destination]*recordCopy{}}
 }
 
-// Run records changes until ctx ends. A slow bucket delays no other.
-func (r *Recorder) Run(ctx context.Context) {
-	var rounds sync.WaitGroup
-	defer rounds.Wait()
-	for backoff.Sleep(ctx, interval) == nil {
+// Schedule records changes for the rest of the term. Each bucket has a job, so a slow one delays no other.
+func (r *Recorder) Schedule(term *jobs.Term) {
+	jobs.Each(term, interval, func() []*recordCopy {
 		current, left := r.current(r.p.source.Coordinator())
 		for _, c := range left {
-			rounds.Go(func() { r.leave(ctx, c) })
+			attempts := 0
+			depart(term, c.URL, func(ctx context.Context) error {
+				err := r.leave(ctx, c)
+				if attempts++; attempts == markAttempts {
+					return nil
+				}
+				return err
+			})
 		}
-		r.mu.Lock()
-		for _, c := range current {
-			if !c.busy {
-				c.busy = true
-				rounds.Go(func() {
-					_ = r.round(ctx, c, false) // report tells of a lasting failure
-					r.mu.Lock()
-					defer r.mu.Unlock()
-					c.busy = false
-				})
-			}
-		}
-		r.reportLocked(current)
-		r.mu.Unlock()
-	}
+		r.report(current)
+		return current
+	}, func(c *recordCopy) *jobs.Term {
+		t := term.For(jobs.Subject{Bucket: c.URL})
+		t.Add(&c.task, jobs.Job{Name: "site-record", Period: interval, Retry: interval, MaxRetry: heartbeat, Run: func(ctx context.Context) error {
+			return r.round(meter.WithJob(ctx, meter.Standby), c, false)
+		}})
+		return t
+	})
 }
 
 // records reports whether a site keeps a record. One that hands over or follows leaves its last one.
@@ -128,18 +124,30 @@ func (r *Recorder) current(responsible bool) (current, left []*recordCopy) {
 	return current, left
 }
 
-func (r *Recorder) reportLocked(current []*recordCopy) {
-	i := slices.IndexFunc(current, func(c *recordCopy) bool {
-		lasting := !c.refused.IsZero() && time.Since(c.refused) >= refusedAfter
-		return lasting || errors.Is(c.err, errOlder)
-	})
-	if i >= 0 && !r.reported {
-		r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(current[i].URL), explain(current[i].URL, current[i].err)))
-	} else if i < 0 && r.reported {
+// report keeps site_record_failing open while any bucket refuses the record.
+func (r *Recorder) report(current []*recordCopy) {
+	for _, c := range current {
+		if job := c.task.Status(); job.Lasting || errors.Is(job.Err, errOlder) {
+			if !r.reported {
+				r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(c.URL), explain(c.URL, job.Err)))
+			}
+			r.reported = true
+			return
+		}
+	}
+	if r.reported {
 		r.opt.Event("info", "site_record_stored", uuid.Nil, "the site's record is no longer refused")
 	}
-	r.reported = i >= 0
+	r.reported = false
 }
+
+// refusal is a failure in a bucket that has just been listed.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+// IsRefusal reports whether a job's error has a problem of its own, which no outage excuses.
+func IsRefusal(err error) bool { return errors.As(err, new(refusal)) }
 
 // explain leaves out the store's own words, which may quote a mirror's access key.
 func explain(url string, err error) string {
@@ -170,7 +178,7 @@ func (r *Recorder) storeNow(ctx context.Context, c *recordCopy) (err error) {
 			break
 		}
 	}
-	return err
+	return c.task.Record(err)
 }
 
 // StoreAll writes the record to each bucket and mirror now, on any node.
@@ -247,66 +255,58 @@ func (r *Recorder) round(ctx context.Context, c *recordCopy, now bool) error {
 	}
 	defer release()
 	state, masterKey := r.p.source.State(), r.p.keys.Current()
-	unchanged := c.failures == 0 && state.Revision == c.revision && masterKey == c.masterKey && time.Since(c.compared) < heartbeat
-	if !now && (unchanged || time.Now().Before(c.retry)) {
+	unchanged := state.Revision == c.revision && masterKey == c.masterKey && time.Since(c.compared) < heartbeat
+	if !now && unchanged {
 		return nil
 	}
 	if now {
 		c.key, c.listed = volumelog.SiteKey{}, time.Time{}
 	}
-	reachable, err := r.update(ctx, c, &state, masterKey)
-	if c.revision, c.compared = state.Revision, time.Now(); err == nil {
-		c.failures, c.masterKey = 0, masterKey
-	} else {
-		c.failures++
-		c.retry = time.Now().Add(min(interval<<min(c.failures-1, 5), heartbeat))
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if c.err = err; err == nil || !reachable || objectstore.Classify(err) == objectstore.ClassFull { // those have their own problems
-		c.refused = time.Time{}
-	} else if c.refused.IsZero() {
-		c.refused = time.Now()
+	err = r.update(ctx, c, &state, masterKey)
+	if c.revision, c.compared = state.Revision, (time.Time{}); err == nil {
+		c.compared, c.masterKey = time.Now(), masterKey
+	} else if objectstore.Classify(err) == objectstore.ClassFull {
+		return jobs.Wait(err)
 	}
 	return err
 }
 
 // update reads the catalogue again after the listing, as writeConfig does. It deletes only a record
 // that this process has stored: a node that has left its cluster has the same site ID, and no volumes.
-func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.State, masterKey string) (reachable bool, _ error) {
+func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.State, masterKey string) error {
 	record, incomplete := r.build(state, c.Destination)
 	same := reflect.DeepEqual(record, c.stored) && (record == nil || masterKey == c.masterKey)
 	if same && (record == nil || time.Since(c.listed) < recheckEvery) {
-		return true, incomplete
+		return incomplete
 	}
 	b, err := r.p.source.Open(ctx, c.Destination)
 	if err != nil {
-		return false, err
+		return jobs.Wait(err)
 	}
 	l, err := list(ctx, b)
 	if err != nil {
-		return false, err
+		return err
 	}
 	name := recordName(r.opt.Identity().Site)
 	if same && c.key.Term != 0 && l.newest(name) == c.key {
 		switch err := c.key.Read(ctx, b, new(Record), r.p.keys); {
 		case err == nil:
 			c.listed = time.Now()
-			return true, incomplete
+			return incomplete
 		case errors.Is(err, objectstore.ErrTransient), ctx.Err() != nil:
-			return false, err
+			return jobs.Wait(err)
 		case !errors.Is(err, objectstore.ErrNotFound):
 			r.reportDamage(c.Destination)
 		}
 	}
 	if err := r.p.age.admit(ctx, r.p.source, c.Destination); err != nil {
-		return true, err
+		return refusal{err}
 	}
 	if err := r.p.source.Refresh(); err != nil {
-		return false, err
+		return jobs.Wait(err)
 	}
 	if *state = r.p.source.State(); !records(state) || !slices.Contains(r.p.source.Destinations(), c.Destination) {
-		return false, errRoleChanged
+		return jobs.Wait(errRoleChanged)
 	}
 	if record, incomplete = r.build(state, c.Destination); record == nil {
 		err = l.remove(ctx, b, name)
@@ -317,21 +317,23 @@ func (r *Recorder) update(ctx context.Context, c *recordCopy, state *catalog.Sta
 	}
 	if err != nil {
 		c.listed = time.Time{} // the request may have taken effect
-		return true, err
+		return refusal{err}
 	}
 	c.stored, c.masterKey, c.listed = record, masterKey, time.Now()
-	return true, incomplete
+	return incomplete
 }
 
 // leave marks the record in a bucket whose volumes have moved, or deletes it if they were deleted.
-func (r *Recorder) leave(ctx context.Context, c *recordCopy) {
+func (r *Recorder) leave(ctx context.Context, c *recordCopy) error {
+	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	defer cancel()
 	release, err := take(ctx, c.turn)
 	if err != nil {
-		return
+		return err
 	}
 	defer release()
 	if c.stored == nil {
-		return
+		return nil
 	}
 	state, movedTo := r.p.source.State(), ""
 	for _, v := range c.stored.Volumes {
@@ -339,17 +341,6 @@ func (r *Recorder) leave(ctx context.Context, c *recordCopy) {
 			movedTo = entry.Bucket
 		}
 	}
-	pause := backoff.New(interval, heartbeat)
-	for range markAttempts {
-		if r.markLeft(ctx, c, movedTo) == nil || pause.Wait(ctx) != nil {
-			return
-		}
-	}
-}
-
-func (r *Recorder) markLeft(ctx context.Context, c *recordCopy, movedTo string) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
-	defer cancel()
 	b, err := r.p.source.Open(ctx, c.Destination)
 	if err != nil {
 		return err

@@ -24,8 +24,8 @@ func (f *Follower) Status() api.Standby {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out.StandbyHealth = s.health(&state)
-	if s.err != nil {
-		out.Warnings = append(out.Warnings, "cannot read the active site's records: "+s.err.Error())
+	if err := s.polls.Status().Err; err != nil {
+		out.Warnings = append(out.Warnings, "cannot read the active site's records: "+err.Error())
 	}
 	if s.site == nil {
 		return out
@@ -56,9 +56,12 @@ func (s *session) health(state *catalog.State) api.StandbyHealth {
 	if s.site == nil {
 		return h
 	}
-	obstacles := append(s.site.Obstacles(state, s.url), s.denied...)
+	obstacles := s.site.Obstacles(state, s.url)
+	if access := s.access.Status(); access.Lasting {
+		obstacles = append(obstacles, strings.Split(access.Err.Error(), "\n")...)
+	}
 	h.NotReady = strings.Join(obstacles[:min(len(obstacles), 3)], "; ")
-	h.Unpromoted = s.site.HandedOver && len(s.site.Volumes) > 0 && time.Since(s.configured) >= behindAfter && s.err == nil
+	h.Unpromoted = s.site.HandedOver && len(s.site.Volumes) > 0 && time.Since(s.configured) >= behindAfter && s.polls.Status().Err == nil
 	return h
 }
 
@@ -67,9 +70,9 @@ func (s *session) lag() api.StandbyHealth {
 		return api.StandbyHealth{Behind: fmt.Sprintf(format, args...), BehindSince: new(since.UTC())}
 	}
 	heard := cmp.Or(s.reported, s.began)
-	switch {
-	case !s.failing.IsZero() && time.Since(s.failing) >= behindAfter:
-		return behind(s.failing, "cannot read %s: %v", api.ReadableURLs(s.url), s.err)
+	switch poll := s.polls.Status(); {
+	case failsLong(poll):
+		return behind(poll.Since, "cannot read %s: %v", api.ReadableURLs(s.url), poll.Err)
 	case s.site != nil && s.site.outdated() != "":
 		return behind(heard, "%s", s.site.outdated())
 	case s.site != nil && !s.site.HandedOver && time.Since(heard) >= silentAfter:
@@ -83,11 +86,10 @@ func (s *session) lag() api.StandbyHealth {
 			worst = v
 		}
 	}
-	switch {
-	case worst == nil || time.Since(worst.behind) < behindAfter:
+	if worst == nil || time.Since(worst.behind) < behindAfter {
 		return api.StandbyHealth{}
-	case worst.err != nil:
-		return behind(worst.behind, "cannot follow volume %s: %v", worst.name, worst.err)
+	} else if err := worst.logged.Status().Err; err != nil {
+		return behind(worst.behind, "cannot follow volume %s: %v", worst.name, err)
 	}
 	return behind(worst.behind, "the map of volume %s has not caught up with the bucket", worst.name)
 }
@@ -99,10 +101,11 @@ func (v *volume) describe(node string) api.StandbyVolume {
 	if !v.s.site.HandedOver && v.s.site.outdated() == "" {
 		out.LossSeconds, out.LossBytes, out.ReportAgeSeconds = v.news.Lag.Seconds(), v.news.DirtyBytes, age(v.news.at)
 	}
-	if v.news.Trouble != "" || v.err != nil { // the bucket may lack more than the report says
+	failed := v.logged.Status().Err
+	if v.news.Trouble != "" || failed != nil { // the bucket may lack more than the report says
 		out.ReportAgeSeconds = nil
 	}
-	switch err := cmp.Or(v.err, v.warmErr); {
+	switch err := cmp.Or(failed, v.heard.Status().Err); {
 	case err != nil:
 		out.State, out.Error = "failing", err.Error()
 	case !v.behind.IsZero():

@@ -12,13 +12,13 @@ func (f *Follower) Undecided() (ids []string) {
 	defer s.mu.Unlock()
 	const behind, unpromoted = string(api.ProblemStandbyBehind), string(api.ProblemVolumeNotServed) + ":handover"
 	if s.site == nil {
-		return []string{behind, unpromoted, string(api.ProblemStandbyNotReady)}
+		return []string{behind, unpromoted}
 	}
 	if s.site.HandedOver && len(s.site.Volumes) > 0 {
 		ids = append(ids, unpromoted)
 	}
 	firstRound := s.began.Add(requestWait) // the reports that it finds may be old
-	early := !s.failing.IsZero() || !s.site.HandedOver && s.reported.Before(firstRound)
+	early := s.polls.Status().Err != nil || !s.site.HandedOver && s.reported.Before(firstRound)
 	for _, v := range s.volumes {
 		early = early || !v.behind.IsZero() && v.behind.Before(firstRound)
 	}
@@ -33,7 +33,7 @@ func (p *Publisher) Undecided() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.outlets {
-		if !o.failing.IsZero() {
+		if o.task.Status().Err != nil {
 			return []string{string(api.ProblemStandbyBehind), string(api.ProblemSiteTakenOver)}
 		}
 	}

@@ -6,13 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -35,65 +34,22 @@ func (n news) differs(was news) bool {
 type volume struct {
 	s             *session
 	id            uuid.UUID
-	cancel        context.CancelFunc
-	logged, heard chan struct{} // wake the two loops
+	term          *jobs.Term
+	logged, heard jobs.Task // catchUp and warm
 
 	name     string
 	news     news
 	follower *cache.Follower // nil until it is opened
 	behind   time.Time       // since when a catch-up has been due; zero if none is
-	err      error           // of the last catch-up
 	cold     int             // counts the reasons to warm the cache since that was last done
-	warmErr  error
 }
 
 func (s *session) start(x Volume) *volume {
-	v := &volume{s: s, id: x.ID, name: x.Name, behind: time.Now(), logged: make(chan struct{}, 1), heard: make(chan struct{}, 1)}
-	ctx, cancel := context.WithCancel(s.ctx)
-	v.cancel = cancel
-	wake(v.logged)
-	s.running.Go(func() {
-		var loops sync.WaitGroup
-		loops.Go(func() { repeat(ctx, v.heard, warmEvery, v.warm) })
-		repeat(ctx, v.logged, 0, v.catchUp)
-		loops.Wait()
-		if v.follower == nil {
-			return
-		} else if s.ctx.Err() != nil {
-			v.follower.Close()
-		} else if err := v.follower.Drop(); err != nil {
-			s.opt.Logger.Warn("cannot delete the map of a volume that is no longer followed", "uuid", v.id, "err", err)
-		}
-	})
+	v := &volume{s: s, id: x.ID, name: x.Name, behind: time.Now(), term: s.term.For(jobs.Subject{Volume: x.ID.String(), Bucket: s.url})}
+	v.logged.Raise()
+	v.term.Add(&v.logged, jobs.Job{Name: "standby-catch-up", Retry: interval, MaxRetry: heartbeat, Run: v.catchUp})
+	v.term.Add(&v.heard, jobs.Job{Name: "standby-warming", MinPause: warmEvery, Retry: interval, MaxRetry: heartbeat, Run: v.warm})
 	return v
-}
-
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
-// repeat runs step once per wake-up, at least pause apart, and retries it after a failure.
-func repeat(ctx context.Context, woken chan struct{}, pause time.Duration, step func(context.Context) error) {
-	var again <-chan time.Time
-	for retry := backoff.New(interval, heartbeat); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-woken:
-		case <-again:
-		}
-		if again = nil; step(ctx) == nil {
-			retry.Reset()
-		} else {
-			again = time.After(retry.Next())
-		}
-		if backoff.Sleep(ctx, pause) != nil {
-			return
-		}
-	}
 }
 
 // hear takes a report, and reports whether the volume has changed. The caller holds the session's mu.
@@ -102,12 +58,12 @@ func (v *volume) hear(name string, n news) (changed bool) {
 	v.name, v.news = name, n
 	if n.differs(was) {
 		v.behind = cmp.Or(v.behind, time.Now())
-		wake(v.logged)
+		v.logged.Retry()
 	}
 	if n.WorkingSet != was.WorkingSet || !slices.Equal(n.hot, was.hot) {
 		v.chill()
 	} else if n.WorkingSet != 0 {
-		wake(v.heard) // the list may have reached a mirror by now, or the cache may have more room
+		v.heard.Raise() // the list may have reached a mirror by now, or the cache may have more room
 	}
 	return n.progress != was.progress
 }
@@ -141,7 +97,7 @@ func (v *volume) catchUp(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if v.follower, v.err = f, err; err != nil {
+	if v.follower = f; err != nil {
 		return err
 	}
 	if v.behind = began; !v.news.differs(want) {
@@ -155,7 +111,7 @@ func (v *volume) catchUp(ctx context.Context) error {
 func (v *volume) chill() {
 	if listed := v.news.WorkingSet != 0 || len(v.news.hot) > 0; listed && v.follower != nil {
 		v.cold++
-		wake(v.heard)
+		v.heard.Raise()
 	}
 }
 
@@ -176,11 +132,13 @@ func (v *volume) warm(ctx context.Context) error {
 		}
 		release()
 		s.mu.Lock()
-		if v.warmErr = err; err == nil && !more {
+		if err == nil && !more {
 			v.cold -= cold
 		}
 		s.mu.Unlock()
-		if err != nil {
+		if reported := cmp.Or(s.polls.Status().Err, v.logged.Status().Err); err != nil && (reported != nil || errors.Is(err, volumelog.ErrKeyMissing)) {
+			return jobs.Wait(err) // for standby_behind or standby_not_ready
+		} else if err != nil {
 			return err
 		}
 	}

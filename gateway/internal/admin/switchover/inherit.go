@@ -81,22 +81,22 @@ func dropRevokedTokens(s *catalog.State, published []catalog.Token) []string {
 	return names
 }
 
-// followRevocations revokes at a standby what the active site has revoked. The next poll retries a failure.
-func (a *Service) followRevocations(url string, site *standby.Site) {
+// followRevocations revokes at a standby what the active site has revoked.
+func (a *Service) followRevocations(url string, site *standby.Site) error {
 	if site.Private == nil || len(revokedTokens(new(a.opt.Catalog.State()), site.Private.Tokens)) == 0 {
-		return
+		return nil
 	}
 	var revoked []string
-	if _, err := a.opt.Catalog.Update(func(s *catalog.State) error {
+	_, err := a.opt.Catalog.Update(func(s *catalog.State) error {
 		if revoked = nil; s.Standby.Role == catalog.Following && s.Standby.URL == url {
 			revoked = dropRevokedTokens(s, site.Private.Tokens)
 		}
 		return nil
-	}); err != nil {
-		a.opt.Logger.Warn("cannot revoke the tokens that the active site has revoked; retrying", "err", err)
-	} else if len(revoked) > 0 {
+	})
+	if err == nil && len(revoked) > 0 {
 		a.opt.Events.Emit("info", "tokens_revoked", uuid.Nil, "revoked "+units.Names("token", revoked)+", which the active site no longer has")
 	}
+	return err
 }
 
 // inheritTokens adds the published tokens, and removes those that the former site has revoked.

@@ -28,7 +28,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -77,21 +77,18 @@ func (a *Service) Init(o Options) {
 	a.recorder = a.publisher.NewRecorder(standby.RecorderOptions{Identity: o.Identity, Setup: o.Setup, Event: o.Events.Emit})
 	a.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
-		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Logger: a.opt.Logger, Polled: a.followRevocations,
+		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Revoke: a.followRevocations,
 		OpenWritable: func(ctx context.Context, m *catalog.Mirror) (objectstore.Bucket, error) {
 			return a.opt.Buckets.OpenMirror(ctx, m, false)
 		},
 	})
 }
 
-// Run records, publishes or follows, as the site's role says, until ctx ends.
-func (a *Service) Run(ctx context.Context) {
-	ctx = meter.WithJob(ctx, meter.Standby)
-	var all sync.WaitGroup
-	all.Go(func() { a.publisher.Run(ctx) })
-	all.Go(func() { a.recorder.Run(ctx) })
-	a.follower.Run(ctx)
-	all.Wait()
+// Schedule records, publishes or follows, as the site's role says, for the rest of the term.
+func (a *Service) Schedule(term *jobs.Term) {
+	a.publisher.Schedule(term)
+	a.recorder.Schedule(term)
+	a.follower.Schedule(term)
 }
 
 // VerifyRecord is standby.Recorder.Verify.
