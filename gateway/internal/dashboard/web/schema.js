@@ -8,17 +8,26 @@ const doc = JSON.parse(execFileSync("go", ["run", "./.ci/openapi"], { cwd: "../.
 
 // The document allows null for every list, because Go encodes a nil slice so. An optional list is
 // omitted instead, and the server fills all lists of these replies.
-const filled =
-  `CacheSizing Charts Cost GatheredEvent History Host Keys Overview Reservations Schedule Snapshot
+const filled = `CacheSizing Charts Cost History Host Keys Overview Reservations Schedule Snapshot
   SnapshotDiff Session Standby Target Timeline Upgrade Volume VolumeCost VolumeSummary`.split(/\s+/);
+const isFilled = (name) => filled.includes(name) || name.startsWith("Gathered");
 for (const [name, { properties = {}, required = [] }] of Object.entries(doc.components.schemas))
   for (const [field, schema] of Object.entries(properties))
-    if (schema.items && (filled.includes(name) || !required.includes(field))) schema.type = "array";
+    if (schema.items && (isFilled(name) || !required.includes(field))) schema.type = "array";
 doc.components.schemas.HistoryWindow.required.push("end"); // only "bucket inspect" may omit it
 
-const types = await openapiTS(
-  { ...doc, paths: {} },
-  { rootTypes: true, rootTypesNoSchemaPrefix: true, rootTypesKeepCasing: true },
+const types = await openapiTS(doc, {
+  rootTypes: true,
+  rootTypesNoSchemaPrefix: true,
+  rootTypesKeepCasing: true,
+});
+const routes = Object.entries(doc.paths).flatMap(([path, methods]) =>
+  Object.entries(methods).map(
+    ([method, { operationId }]) => `"${method.toUpperCase()} ${path}": operations["${operationId}"];\n`,
+  ),
 );
 mkdirSync("generated", { recursive: true });
-writeFileSync("generated/schema.d.ts", astToString(types));
+writeFileSync(
+  "generated/schema.d.ts",
+  `${astToString(types)}export interface Operations {\n${routes.join("")}}\n`,
+);

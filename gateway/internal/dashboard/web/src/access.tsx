@@ -1,5 +1,5 @@
 // Who may log in to a target, and who was refused.
-import { base64, call, url } from "./api";
+import { base64, call } from "./api";
 import { Action, Field, mayChange, type Values } from "./form";
 import { count, timestamp, words } from "./format";
 import { usePoll } from "./live";
@@ -18,18 +18,22 @@ const Secret = (props: { label: string; name: string; required?: boolean; hint?:
 export function GrantAccess({ target, refused }: { target: string; refused?: RefusedLogin }) {
   async function submit(value: Values) {
     const initiator = value("initiator").trim();
-    const old = entryOf(await call<Target[]>("GET", "v1/targets"), target, initiator);
+    const old = entryOf(await call("GET /v1/targets"), target, initiator);
     if ((old?.chap_user && !value("secret")) || (old?.mutual_user && !value("mutual_secret")))
       throw new Error(
         `this would remove ${old.mutual_user ? "mutual " : ""}CHAP from ${initiator}: enter its secrets, or revoke its access first`,
       );
-    await call("POST", url`v1/targets/${target}/acls`, {
-      initiator,
-      chap_user: value("user"),
-      chap_secret: base64(value("secret")),
-      mutual_user: value("mutual_user"),
-      mutual_secret: base64(value("mutual_secret")),
-    });
+    await call(
+      "POST /v1/targets/{target}/acls",
+      { target },
+      {
+        initiator,
+        chap_user: value("user"),
+        chap_secret: base64(value("secret")),
+        mutual_user: value("mutual_user"),
+        mutual_secret: base64(value("mutual_secret")),
+      },
+    );
   }
   return (
     <Action label="Grant access" submit={submit}>
@@ -59,16 +63,19 @@ export function GrantAccess({ target, refused }: { target: string; refused?: Ref
 }
 
 export function ACLActions({ target, acl }: { target: string; acl: ACL }) {
-  const path = url`v1/targets/${target}/acls/${acl.initiator}`;
+  const entry = { target, initiator: acl.initiator };
   const rotate = (value: Values) =>
-    call("POST", `${path}/rotation`, {
-      chap_secret: base64(value("secret")),
+    call("POST /v1/targets/{target}/acls/{initiator}/rotation", entry, {
+      chap_secret: base64(value("secret")) ?? "",
       mutual_secret: base64(value("mutual_secret")),
     });
   return (
     <div class="actions">
       {acl.rotating && (
-        <Action label="Finish rotation" submit={() => call("DELETE", `${path}/rotation`)}>
+        <Action
+          label="Finish rotation"
+          submit={() => call("DELETE /v1/targets/{target}/acls/{initiator}/rotation", entry)}
+        >
           <p>
             Sessions continue, but {acl.initiator} can no longer log in with the previous secret. Give the
             host the new one first.
@@ -84,7 +91,12 @@ export function ACLActions({ target, acl }: { target: string; acl: ACL }) {
           )}
         </Action>
       )}
-      <Action label="Revoke" title="Revoke access" kind="danger" submit={() => call("DELETE", path)}>
+      <Action
+        label="Revoke"
+        title="Revoke access"
+        kind="danger"
+        submit={() => call("DELETE /v1/targets/{target}/acls/{initiator}", entry)}
+      >
         <p>
           Remove {acl.initiator} from the ACL of {target}?
         </p>
@@ -100,7 +112,7 @@ const reasons: Record<string, string> = {
 };
 
 function Refusals({ list }: { list: RefusedLogin[] }) {
-  const targets = usePoll<Target[]>("v1/targets", 30_000).data;
+  const targets = usePoll("GET /v1/targets", {}, 30_000).data;
   const remedy = (r: RefusedLogin) =>
     r.reason === "no_acl" && entryOf(targets, r.target, r.initiator) ? (
       <Badge tone="ok">Granted</Badge>

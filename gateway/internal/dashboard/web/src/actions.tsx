@@ -19,7 +19,7 @@ import { DeleteVolume, Protect, Rename, Undelete } from "./jobs";
 import { usePoll } from "./live";
 import { DurabilityField, policyChange, PolicyFields } from "./policy";
 import { Revert } from "./revert";
-import type { Overview, Target, Volume } from "./types";
+import type { Overview, Volume } from "./types";
 import { Details, Notice, VolumeLink } from "./ui";
 
 const targetExample = "iqn.2026-11.com.example:storage";
@@ -28,14 +28,14 @@ export function CreateVolume({ overview }: { overview: Overview }) {
   async function submit(value: Values, { show }: Progress) {
     const request = {
       name: value("name").trim(),
-      size_bytes: sizeOf(value),
+      size_bytes: sizeOf(value) ?? 0,
       labels: value("labels").trim() ? parseLabels(value("labels")) : undefined,
       history_seconds: Number(value("history")) * 3600,
       encrypt: value("encrypt") === "on",
       ...policyChange(value, overview),
     };
     const host = await chosenHost(value);
-    const { name, uuid } = await call<Volume>("POST", "v1/volumes", request);
+    const { name, uuid } = await call("POST /v1/volumes", {}, request);
     if (!host) return void (location.hash = url`/volumes/${name}`);
     // The form must not be submitted again once the volume exists.
     await attach(uuid, host).then(
@@ -78,7 +78,7 @@ export function CreateVolume({ overview }: { overview: Overview }) {
 }
 
 function TargetField() {
-  const targets = usePoll<Target[]>("v1/targets");
+  const targets = usePoll("GET /v1/targets");
   return (
     <Field
       label="Target"
@@ -94,12 +94,16 @@ function TargetField() {
 /** Maps a volume, or VOLUME@SNAPSHOT. */
 export function MapDisk({ name }: { name: string }) {
   async function map(value: Values) {
-    const target = await call<Target>("POST", "v1/targets?idempotent=true", { name: value("target").trim() });
-    await call("POST", url`v1/targets/${target.name}/luns`, {
-      volume: name,
-      lun: value("lun") ? Number(value("lun")) : null,
-      read_only: value("access") === "read",
-    });
+    const target = await call("POST /v1/targets", { idempotent: true }, { name: value("target").trim() });
+    await call(
+      "POST /v1/targets/{target}/luns",
+      { target: target.name },
+      {
+        volume: name,
+        lun: value("lun") ? Number(value("lun")) : null,
+        read_only: value("access") === "read",
+      },
+    );
   }
   return (
     <Action label="Map" title={`Map ${name}`} submit={map}>
@@ -116,7 +120,6 @@ export function MapDisk({ name }: { name: string }) {
 }
 
 export function VolumeActions({ volume: v, overview }: { volume: Volume; overview: Overview }) {
-  const path = url`v1/volumes/${v.name}`;
   if (v.trash)
     return (
       <>
@@ -130,7 +133,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
       <Action
         label="Resize"
         title={`Resize ${v.name}`}
-        submit={(value) => call("PATCH", path, { size_bytes: sizeOf(value) })}
+        submit={(value) => call("PATCH /v1/volumes/{name}", { name: v.name }, { size_bytes: sizeOf(value) })}
       >
         <SizeField label="New size" required hint={`Now ${bytes(v.size_bytes)}. A volume can only grow.`} />
       </Action>
@@ -149,7 +152,7 @@ export const Unmap = ({ target, lun, volume }: { target: string; lun: number; vo
     title={`Unmap ${volume}`}
     kind="danger"
     confirm={volume}
-    submit={() => call("DELETE", url`v1/targets/${target}/luns/${lun}?volume=${volume}`)}
+    submit={() => call("DELETE /v1/targets/{target}/luns/{lun}", { target, lun, volume })}
   >
     <p>
       Initiators lose LUN {lun} of {target} at once. The data is kept.
@@ -161,7 +164,7 @@ export const CreateTarget = () => (
   <Action
     label="Create target"
     kind="primary"
-    submit={(value) => call("POST", "v1/targets", { name: value("name").trim() })}
+    submit={(value) => call("POST /v1/targets", {}, { name: value("name").trim() })}
   >
     <Field label="Name" name="name" required placeholder={targetExample} />
   </Action>
@@ -173,7 +176,7 @@ export const DeleteTarget = ({ target }: { target: string }) => (
     title="Delete target"
     kind="danger"
     confirm={target}
-    submit={() => call("DELETE", url`v1/targets/${target}`)}
+    submit={() => call("DELETE /v1/targets/{target}", { target })}
   >
     <p>This also deletes the target's ACL entries.</p>
   </Action>

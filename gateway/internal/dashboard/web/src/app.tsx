@@ -1,7 +1,7 @@
 // The frame around the pages: routing, navigation and theme.
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { currentLogin, logOut, type Login } from "./api";
+import { currentLogin, logOut } from "./api";
 import { nodeName } from "./fleet";
 import { clock, timestamp } from "./format";
 import { useOverview } from "./live";
@@ -21,6 +21,7 @@ import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
 import { PerformancePage } from "./performance";
 import { faults, toneOf } from "./problems";
+import type { Login } from "./routes";
 import type { Overview } from "./types";
 import { Badge, Empty, Icon, Loaded, Notice, Site, Stale } from "./ui";
 import "./style.css";

@@ -1,12 +1,12 @@
 // Attaching volumes to hosts, and what to run on a host afterwards.
 import { useContext, useEffect, useState } from "preact/hooks";
-import { call, messageOf, url } from "./api";
+import { call, messageOf } from "./api";
 import { hostOfMapping, upgradePending } from "./fleet";
 import { Action, Dialog, Field, mayChange, Select, type Progress, type Values } from "./form";
 import { usePoll, type Live } from "./live";
 import { clientKinds } from "./pages/connect";
 import { quote, removalCommands } from "./shell";
-import type { Host, HostScript, Mapping, Volume } from "./types";
+import type { HostScript, Mapping, Volume } from "./types";
 import { Commands, Loaded, Notice, Site, VolumeLink } from "./ui";
 
 const newHost = "+"; // neither a host's name nor an initiator's
@@ -23,7 +23,7 @@ export const InitiatorField = ({ suggestions }: { suggestions?: string[] }) => (
 
 /** Chooses a host, or names a new one. */
 export function HostField({ optional }: { optional?: boolean }) {
-  const hosts = usePoll<Host[]>("v1/hosts", Infinity);
+  const hosts = usePoll("GET /v1/hosts", {}, Infinity);
   const site = useContext(Site);
   const [chosen, choose] = useState("");
   const known = (hosts.data ?? []).map((h) => h.name ?? h.initiator);
@@ -55,7 +55,7 @@ export function HostField({ optional }: { optional?: boolean }) {
 export async function chosenHost(value: Values): Promise<string> {
   if (value("host") !== newHost) return value("host");
   const [name, initiator] = [value("host_name").trim(), value("initiator").trim()];
-  if (name) await call("PUT", url`v1/hosts/${name}`, { initiator });
+  if (name) await call("PUT /v1/hosts/{host}", { host: name }, { initiator });
   return name || initiator;
 }
 
@@ -68,7 +68,7 @@ function HostCommands({ host }: { host: string }) {
   useEffect(() => {
     let current = true;
     setScript({});
-    call<HostScript>("POST", url`v1/hosts/${host}/connect`, { kind }).then(
+    call("POST /v1/hosts/{host}/connect", { host }, { kind }).then(
       (data) => current && setScript({ data }),
       (error) => current && setScript({ error: messageOf(error) }),
     );
@@ -95,7 +95,7 @@ function HostCommands({ host }: { host: string }) {
 }
 
 export const attach = (volume: string, host: string, readOnly = false) =>
-  call("PUT", url`v1/volumes/${volume}/attachments/${host}`, { read_only: readOnly });
+  call("PUT /v1/volumes/{name}/attachments/{host}", { name: volume, host }, { read_only: readOnly });
 
 export const Attached = ({ volume, host }: { volume: string; host: string }) => (
   <>
@@ -148,7 +148,7 @@ export const Detach = ({ volume: v, mapping: m }: { volume: Volume; mapping: Map
     title={`Detach ${v.name} from ${hostOfMapping(m)}`}
     kind="danger"
     confirm={v.name}
-    submit={() => call("DELETE", url`v1/volumes/${v.uuid}/attachments/${m.host ?? ""}`)}
+    submit={() => call("DELETE /v1/volumes/{name}/attachments/{host}", { name: v.uuid, host: m.host ?? "" })}
   >
     <p>
       The host loses the disk at once, and the data is kept. First unmount it there, and remove it from

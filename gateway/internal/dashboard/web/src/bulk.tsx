@@ -1,7 +1,7 @@
 // Selecting volumes in a list, and acting on all of them.
 import type { ComponentChildren as Children } from "preact";
 import { useState } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { runBatch, type Job, type Outcome } from "./batch";
 import { parseLabels } from "./fleet";
 import { Action, Field, Lines, mayChange, Select, type ActionProps, type Values } from "./form";
@@ -130,9 +130,7 @@ export function BulkAction<T extends Item>({ selection, job, children, ...action
   );
 }
 
-// By UUID, so that a rename during the batch cannot redirect a job to another volume.
-const path = (v: Item) => url`v1/volumes/${v.uuid}`;
-
+// Jobs address volumes by UUID, so that a rename during the batch cannot redirect them.
 export function BulkActions({
   selection,
   overview,
@@ -141,22 +139,26 @@ export function BulkActions({
   overview: Overview;
 }) {
   function relabel(value: Values) {
-    const change = { set: parseLabels(value("labels")), remove: value("remove").match(/[^\s,]+/g) };
-    return (v: Item) => call("PATCH", `${path(v)}/labels`, change);
+    const change = { set: parseLabels(value("labels")), remove: value("remove").match(/[^\s,]+/g) ?? [] };
+    return (v: Item) => call("PATCH /v1/volumes/{name}/labels", { name: v.uuid }, change);
   }
   return (
     <div class="actions">
       <BulkAction
         label="Snapshot"
         selection={selection}
-        job={(value) => (v) => call("POST", `${path(v)}/snapshots`, { name: value("name").trim() })}
+        job={(value) => (v) =>
+          call("POST /v1/volumes/{name}/snapshots", { name: v.uuid }, { name: value("name").trim() })
+        }
       >
         <Field label="Name" name="name" required hint="Each volume's snapshot is taken at its own time." />
       </BulkAction>
       <BulkAction
         label="Change durability"
         selection={selection}
-        job={(value) => (v) => call("PATCH", path(v), policyChange(value, overview))}
+        job={(value) => (v) =>
+          call("PATCH /v1/volumes/{name}", { name: v.uuid }, policyChange(value, overview))
+        }
       >
         <DurabilityField overview={overview} />
         <Details title="More options">
@@ -170,7 +172,7 @@ export function BulkActions({
       <BulkAction
         label="Set limits"
         selection={selection}
-        job={(value) => (v) => call("PATCH", path(v), limitsOf(value))}
+        job={(value) => (v) => call("PATCH /v1/volumes/{name}", { name: v.uuid }, limitsOf(value))}
       >
         <LimitFields />
       </BulkAction>
@@ -193,7 +195,7 @@ export function BulkActions({
         kind="danger"
         confirm={`delete ${selection.items.length}`}
         selection={selection}
-        job={(value) => (v) => call("DELETE", path(v), deletionOf(value))}
+        job={(value) => (v) => call("DELETE /v1/volumes/{name}", { name: v.uuid }, deletionOf(value))}
       >
         <p>Mapped and protected volumes are refused.</p>
         <DeleteFields />

@@ -1,6 +1,6 @@
 // A volume's history: the window as a timeline, and restores to a time in it.
 import { useContext, useState } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { upgradePending } from "./fleet";
 import { Action, Field, mayChange, TimeField, timeOf, type Progress, type Values } from "./form";
 import { bytes, count, duration, timestamp } from "./format";
@@ -18,7 +18,7 @@ const SetHistory = ({ volume: v }: { volume: Volume }) => (
   <Action
     label="Set history"
     submit={(value) =>
-      call("PATCH", url`v1/volumes/${v.name}`, { history_seconds: Number(value("hours")) * 3600 })
+      call("PATCH /v1/volumes/{name}", { name: v.name }, { history_seconds: Number(value("hours")) * 3600 })
     }
   >
     <Field
@@ -36,16 +36,16 @@ const SetHistory = ({ volume: v }: { volume: Volume }) => (
 );
 
 function Restore({ volume: v, at }: { volume: Volume; at: number }) {
-  const path = url`v1/volumes/${v.name}`;
   const chosen = (value: Values) => timeOf(value, at);
   const asOf = (result: Volume) => <time>{result.as_of && timestamp(result.as_of)}</time>;
   const time = <TimeField initial={at} />;
   const mayRevert = !upgradePending(useContext(Site));
   async function clone(value: Values, { show }: Progress) {
-    const made = await call<Volume>("POST", `${path}/clone`, {
-      name: value("name").trim(),
-      at: chosen(value),
-    });
+    const made = await call(
+      "POST /v1/volumes/{name}/clone",
+      { name: v.name },
+      { name: value("name").trim(), at: chosen(value) },
+    );
     show(
       <p>
         <VolumeLink name={made.name} /> holds the state as of {asOf(made)}.
@@ -53,7 +53,7 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
     );
   }
   async function rollBack(value: Values, { show }: Progress) {
-    const result = await call<Volume>("POST", `${path}/rollback`, { at: chosen(value) });
+    const result = await call("POST /v1/volumes/{name}/rollback", { name: v.name }, { at: chosen(value) });
     show(<p>The volume is rolled back to its state as of {asOf(result)}.</p>);
   }
   return (
@@ -166,8 +166,8 @@ function Track({ timeline: t, snapshots, at, select }: TrackProps) {
 }
 
 function Window({ volume: v, window: w }: { volume: Volume; window: HistoryWindow }) {
-  const timeline = usePoll<Timeline>(url`v1/volumes/${v.name}/timeline`, timelinePollMs);
-  const snapshots = usePoll<Snapshot[]>(url`v1/volumes/${v.name}/snapshots`, timelinePollMs);
+  const timeline = usePoll("GET /v1/volumes/{name}/timeline", { name: v.name }, timelinePollMs);
+  const snapshots = usePoll("GET /v1/volumes/{name}/snapshots", { name: v.name }, timelinePollMs);
   const [selected, select] = useState<number>();
   const at = selected ?? Math.floor(Date.parse(timeline.data?.window.end ?? w.end) / 1000) * 1000;
   return (

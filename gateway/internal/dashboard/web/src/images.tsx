@@ -3,7 +3,6 @@ import { useRef } from "preact/hooks";
 import { call, save, send, url } from "./api";
 import { Action, EncryptionField, Field, Select, type Values } from "./form";
 import { bytes } from "./format";
-import type { Overview } from "./types";
 
 declare global {
   interface Window {
@@ -14,15 +13,13 @@ declare global {
 export function ImportImage() {
   const file = useRef<File>();
   async function submit(value: Values) {
+    if (!file.current) throw new Error("choose an image");
     const name = value("name").trim();
     // A browser may hide an error that arrives during an upload, so check the likeliest one first.
-    if ((await call<Overview>("GET", "v1/overview")).volumes.some((v) => v.name === name))
+    if ((await call("GET /v1/overview")).volumes.some((v) => v.name === name))
       throw new Error(`volume ${name} already exists: choose another name`);
     const encrypt = String(value("encrypt") === "on");
-    await send(url`v1/volumes/${name}/image?format=${value("format")}&encrypt=${encrypt}`, {
-      method: "PUT",
-      body: file.current,
-    });
+    await send("PUT /v1/volumes/{name}/image", { name, format: value("format"), encrypt }, file.current);
     location.hash = url`/volumes/${name}`;
   }
   return (
@@ -47,7 +44,7 @@ const maxBuffered = 2 ** 31;
 export function ExportImage({ name, size }: { name: string; size: number }) {
   async function submit() {
     const suggestedName = `${name}.raw`;
-    const download = () => send(url`v1/volumes/${name}/image`, {});
+    const download = () => send("GET /v1/volumes/{name}/image", { name });
     if (size <= maxBuffered) {
       save(suggestedName, await (await download()).blob());
     } else if (window.showSaveFilePicker) {

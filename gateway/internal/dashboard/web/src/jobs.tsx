@@ -3,18 +3,20 @@ import { call, url } from "./api";
 import { labelsOf, parseLabels, sum } from "./fleet";
 import { Action, Field, Lines, Select, type Values } from "./form";
 import { bytes, count } from "./format";
-import type { Repaired, Verification, Volume } from "./types";
+import type { Volume } from "./types";
 import { Notice } from "./ui";
 
 interface Props {
   volume: Volume;
 }
 
-const path = (v: { uuid: string }) => url`v1/volumes/${v.uuid}`;
-
 export function Rename({ volume: v }: Props) {
   async function submit(value: Values) {
-    const { name } = await call<Volume>("POST", `${path(v)}/rename`, { name: value("name").trim() });
+    const { name } = await call(
+      "POST /v1/volumes/{name}/rename",
+      { name: v.uuid },
+      { name: value("name").trim() },
+    );
     location.replace(url`#/volumes/${name}`);
   }
   return (
@@ -34,10 +36,14 @@ export function ChangeLabels({ volume: v }: Props) {
   // Only the difference is sent, so that labels which a program sets meanwhile are kept.
   async function submit(value: Values) {
     const [old, wanted] = [v.labels ?? {}, parseLabels(value("labels"))];
-    await call("PATCH", `${path(v)}/labels`, {
-      set: Object.fromEntries(Object.entries(wanted).filter(([key, text]) => old[key] !== text)),
-      remove: Object.keys(old).filter((key) => !Object.hasOwn(wanted, key)),
-    });
+    await call(
+      "PATCH /v1/volumes/{name}/labels",
+      { name: v.uuid },
+      {
+        set: Object.fromEntries(Object.entries(wanted).filter(([key, text]) => old[key] !== text)),
+        remove: Object.keys(old).filter((key) => !Object.hasOwn(wanted, key)),
+      },
+    );
   }
   return (
     <Action label="Change labels" title={`Labels of ${v.name}`} submit={submit}>
@@ -47,7 +53,7 @@ export function ChangeLabels({ volume: v }: Props) {
 }
 
 export const setProtection = (v: { uuid: string }, on: boolean) =>
-  call(on ? "PUT" : "DELETE", `${path(v)}/protection`);
+  call(`${on ? "PUT" : "DELETE"} /v1/volumes/{name}/protection`, { name: v.uuid });
 
 export const Protect = ({ volume: v }: Props) => (
   <Action label={v.protected ? "Unprotect" : "Protect"} submit={() => setProtection(v, !v.protected)}>
@@ -81,7 +87,7 @@ export const DeleteFields = () => (
 
 export function DeleteVolume({ volume: v }: Props) {
   async function submit(value: Values) {
-    await call("DELETE", path(v), deletionOf(value));
+    await call("DELETE /v1/volumes/{name}", { name: v.uuid }, deletionOf(value));
     location.hash = "/volumes";
   }
   return (
@@ -95,7 +101,11 @@ export function DeleteVolume({ volume: v }: Props) {
 
 export function Undelete({ volume: v }: Props) {
   async function submit(value: Values) {
-    const { name } = await call<Volume>("POST", `${path(v)}/undelete`, { as: value("name").trim() });
+    const { name } = await call(
+      "POST /v1/volumes/{name}/undelete",
+      { name: v.uuid },
+      { as: value("name").trim() },
+    );
     location.replace(url`#/volumes/${name}`);
   }
   return (
@@ -110,7 +120,7 @@ export function Pin({ volume: v }: Props) {
   return (
     <Action
       label={pinned ? "Unpin" : "Pin"}
-      submit={() => call("PATCH", path(v), { cache: pinned ? "auto" : "pinned" })}
+      submit={() => call("PATCH /v1/volumes/{name}", { name: v.uuid }, { cache: pinned ? "auto" : "pinned" })}
     >
       <p>
         {pinned
@@ -123,7 +133,7 @@ export function Pin({ volume: v }: Props) {
 
 /** Describes an intact volume, and throws if objects are damaged. */
 export async function verify(v: { uuid: string }): Promise<string> {
-  const found = await call<Verification>("POST", `${path(v)}/verify`);
+  const found = await call("POST /v1/volumes/{name}/verify", { name: v.uuid });
   const [damaged, snapshots] = [found.damaged ?? [], Object.keys(found.damaged_snapshots ?? {})];
   const checked = `Checked ${count(found.objects, "object")}.`;
   if (!damaged.length && !snapshots.length) return `${checked} None is damaged.`;
@@ -134,7 +144,7 @@ export async function verify(v: { uuid: string }): Promise<string> {
 }
 
 async function repair(v: Volume): Promise<string> {
-  const result = await call<Repaired>("POST", `${path(v)}/repair`);
+  const result = await call("POST /v1/volumes/{name}/repair", { name: v.uuid });
   const rewritten = `Rewrote ${bytes(result.rewritten_bytes)}.`;
   const left = [
     result.bucket_damage ?? [],
@@ -168,7 +178,7 @@ export const Integrity = ({ volume: v }: Props) => (
         label="Accept loss"
         kind="danger"
         confirm={v.name}
-        submit={() => call("POST", `${path(v)}/accept-loss`)}
+        submit={() => call("POST /v1/volumes/{name}/accept-loss", { name: v.uuid })}
       >
         <p>
           Stop reporting the damage. Reads of lost blocks fail until they are overwritten. Try a repair first.
@@ -183,7 +193,7 @@ export const ClearReservations = ({ volume: v }: Props) => (
     label="Clear reservations"
     kind="danger"
     confirm={v.name}
-    submit={() => call("DELETE", `${path(v)}/reservations`)}
+    submit={() => call("DELETE /v1/volumes/{name}/reservations", { name: v.uuid })}
   >
     <p>
       Remove the reservation and all registrations. Hosts that it fenced can write again, so stop the cluster

@@ -1,5 +1,5 @@
 // The IOPS and bandwidth limits of a volume.
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Field, type Values } from "./form";
 import { bytes, duration, number } from "./format";
 import type { Volume } from "./types";
@@ -47,7 +47,7 @@ const SetLimits = ({ volume: { name, limits } }: { volume: Volume }) => (
   <Action
     label="Set limits"
     title={`Limits of ${name}`}
-    submit={(value) => call("PATCH", url`v1/volumes/${name}`, limitsOf(value))}
+    submit={(value) => call("PATCH /v1/volumes/{name}", { name }, limitsOf(value))}
   >
     <LimitFields limits={limits} />
   </Action>

@@ -1,7 +1,8 @@
 // Hooks that keep data current, and say when it is not.
 import { useEffect, useState } from "preact/hooks";
-import { messageOf, readTimeoutMs, send } from "./api";
+import { messageOf, parseReply, read, readTimeoutMs } from "./api";
 import { sorted } from "./fleet";
+import type { ReadRoute, Reply, WithParams } from "./routes";
 import type { Overview } from "./types";
 
 /** Data together with an error is stale. Neither means loading. */
@@ -18,8 +19,12 @@ const pollBytesPerMs = 50; // before compression
  * Polls a route while the tab is visible, and reloads it after every change that this tab makes.
  * Long lists are polled less often. With an interval of Infinity, a reply may take any time.
  */
-export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
-  const [state, setState] = useState<Live<T> & { path: string }>({ path });
+export function usePoll<R extends ReadRoute>(
+  route: R,
+  ...[params, intervalMs = 5_000]: WithParams<R, [intervalMs?: number]>
+): Live<Reply<R>> {
+  const key = JSON.stringify([route, params]);
+  const [state, setState] = useState<Live<Reply<R>> & { key: string }>({ key });
   useEffect(() => {
     let timer = 0;
     let latest = 0;
@@ -29,15 +34,15 @@ export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
       const request = ++latest;
       const signal = polled ? AbortSignal.timeout(readTimeoutMs) : null;
       let size = 0;
-      const result = await send(path, { signal })
+      const result = await read(route, params, signal)
         .then(async (response) => {
           const text = await response.text();
           size = text.length;
-          return { data: JSON.parse(text) as T };
+          return { data: parseReply<R>(text) };
         })
         .catch((e) => ({ error: messageOf(e) }));
       if (request !== latest) return;
-      setState((old) => ({ path, data: old.path === path ? old.data : undefined, ...result }));
+      setState((old) => ({ key, data: old.key === key ? old.data : undefined, ...result }));
       if (polled) timer = window.setTimeout(refresh, Math.max(intervalMs, size / pollBytesPerMs));
     }
     const refresh = () => polled && !document.hidden && load();
@@ -50,8 +55,8 @@ export function usePoll<T>(path: string, intervalMs = 5_000): Live<T> {
       removeEventListener("changed", load);
       document.removeEventListener("visibilitychange", refresh);
     };
-  }, [path, intervalMs]);
-  return state.path === path ? state : {};
+  }, [key, intervalMs]);
+  return state.key === key ? state : {};
 }
 
 /** Applies an update event, which lists only the volumes that changed. */
@@ -65,7 +70,7 @@ function merge(old: Overview | undefined, update: Overview): Overview {
 async function follow(connection: AbortController, show: (o: Overview) => void) {
   const arm = () => setTimeout(() => connection.abort(), staleAfterMs);
   let watchdog = arm();
-  const { body } = await send("v1/overview/stream", { signal: connection.signal });
+  const { body } = await read("GET /v1/overview/stream", {}, connection.signal);
   const reader = body?.getReader();
   const decoder = new TextDecoder();
   let overview: Overview | undefined;

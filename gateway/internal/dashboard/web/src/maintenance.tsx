@@ -1,13 +1,11 @@
 // Planned downtime of a node.
 import { useContext } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Field, type Values } from "./form";
 import { sentence, timestamp } from "./format";
 import { hostNames } from "./paths";
 import type { NodeOverview } from "./types";
 import { Notice, Site, Stale, type Tone } from "./ui";
-
-const path = (n: NodeOverview) => url`v1/cluster/nodes/${n.id}/maintenance`;
 
 /** Names the hosts that stopping or removing a node would cut off. It stays current in a dialog. */
 export function DependentHosts({ node }: { node: NodeOverview }) {
@@ -22,7 +20,12 @@ export function DependentHosts({ node }: { node: NodeOverview }) {
 
 export function StartMaintenance({ node: n }: { node: NodeOverview }) {
   const label = n.maintenance_until ? "Extend" : "Start maintenance";
-  const submit = (value: Values) => call("PUT", path(n), { duration_seconds: Number(value("hours")) * 3600 });
+  const submit = (value: Values) =>
+    call(
+      "PUT /v1/cluster/nodes/{node}/maintenance",
+      { node: n.id },
+      { duration_seconds: Number(value("hours")) * 3600 },
+    );
   return (
     <Action label={label} title={`Maintenance of ${n.name}`} submit={submit}>
       <p>
@@ -64,7 +67,10 @@ export function Maintenance({ node: n }: { node: NodeOverview }) {
       </p>
       <small>Planned until {timestamp(n.maintenance_until)}</small>
       <div class="inline">
-        <Action label="End maintenance" submit={() => call("DELETE", path(n))}>
+        <Action
+          label="End maintenance"
+          submit={() => call("DELETE /v1/cluster/nodes/{node}/maintenance", { node: n.id })}
+        >
           <p>
             {n.condition === "down"
               ? `${n.name} is still down, so it will count as failed.`

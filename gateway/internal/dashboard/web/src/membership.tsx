@@ -1,12 +1,12 @@
 // Adding, draining and removing nodes.
 import { useState } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { nodeName } from "./fleet";
 import { Action, Field, Select, type Progress, type Values } from "./form";
 import { count, timestamp } from "./format";
 import { JoinFields, joinInstructions } from "./joining";
 import { DependentHosts } from "./maintenance";
-import type { ClusterNode, NodeOverview, Overview } from "./types";
+import type { NodeOverview, Overview } from "./types";
 import { Notice, ShownOnce } from "./ui";
 
 interface Props {
@@ -45,7 +45,7 @@ export function AddNode({ overview }: { overview: Overview }) {
     const kind = value("kind");
     if (kind !== "running")
       return show(joinInstructions(value, ...(kind === "witness" ? ["--witness"] : [])));
-    const { token, expires } = await call<{ token: string; expires: string }>("POST", "v1/cluster/tokens");
+    const { token, expires } = await call("POST /v1/cluster/tokens", {}, {});
     show(
       <>
         <p>Run this on the new node before {timestamp(expires)}. The token admits one node.</p>
@@ -67,7 +67,9 @@ export const EnterCluster = () => (
     <Action
       label="Join cluster"
       admin
-      submit={(value) => call("POST", "v1/cluster/join", { token: value("token").trim().split(" ").pop() })}
+      submit={(value) =>
+        call("POST /v1/cluster/join", {}, { token: value("token").trim().split(" ").pop() ?? "" })
+      }
     >
       <Field
         label="Join token"
@@ -78,7 +80,7 @@ export const EnterCluster = () => (
       />
       <p>This node must have no volumes, targets or API tokens. {restart}</p>
     </Action>
-    <Action label="Create cluster" admin submit={() => call("POST", "v1/cluster/init")}>
+    <Action label="Create cluster" admin submit={() => call("POST /v1/cluster/init")}>
       <p>
         Make this node the first of a cluster, so that you can add others. It needs{" "}
         <code>cluster.listen</code>, and keeps its volumes and their policies.
@@ -89,7 +91,7 @@ export const EnterCluster = () => (
 );
 
 const setState = (node: NodeOverview, state: string) =>
-  call("PATCH", url`v1/cluster/nodes/${node.id}`, { state });
+  call("PATCH /v1/cluster/nodes/{node}", { node: node.id }, { state });
 
 function FewerCopies({ node, overview: o }: Props) {
   const others = o.nodes.filter((n) => n.id !== node.id && n.condition === "up").length;
@@ -124,8 +126,8 @@ export function RemoveNode(props: Props) {
   async function submit(_: Values, { show, stop }: Progress) {
     await setState(node, "draining");
     for (;;) {
-      const { nodes } = await call<{ nodes: ClusterNode[] }>("GET", "v1/cluster");
-      const now = nodes.find((n) => n.id === node.id);
+      const { nodes } = await call("GET /v1/cluster");
+      const now = nodes?.find((n) => n.id === node.id);
       const pending = now && now.state !== "draining" ? "it has not begun" : now?.drain_pending;
       if (stop.aborted) throw new Error(`${name} was not removed, and is still draining`);
       if (!pending) break;

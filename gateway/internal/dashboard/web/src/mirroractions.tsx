@@ -1,5 +1,5 @@
 // The site's mirrors, with the actions on them.
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Field, Select, type Progress, type Values } from "./form";
 import { count, duration, number, readableURLs } from "./format";
 import { usePoll } from "./live";
@@ -36,14 +36,18 @@ const Add = () => (
     admin
     label="Add mirror"
     submit={(value) =>
-      call("POST", "v1/mirrors", {
-        name: value("name"),
-        url: value("url"),
-        sse: value("sse") || undefined,
-        sse_kms_key_id: value("kms").trim() || undefined,
-        storage_class: value("class").trim() || undefined,
-        ...settingsOf(value),
-      })
+      call(
+        "POST /v1/mirrors",
+        {},
+        {
+          name: value("name"),
+          url: value("url"),
+          sse: value("sse") || undefined,
+          sse_kms_key_id: value("kms").trim() || undefined,
+          storage_class: value("class").trim() || undefined,
+          ...settingsOf(value),
+        },
+      )
     }
   >
     <Field label="Name" name="name" required />
@@ -58,9 +62,8 @@ const Add = () => (
 );
 
 function Actions({ mirror: { name } }: { mirror: Mirror }) {
-  const path = url`v1/mirrors/${name}`;
   async function verify(_: Values, { show }: Progress) {
-    const { verified } = await call<Mirror>("POST", `${path}/wait`, { verify: true });
+    const { verified } = await call("POST /v1/mirrors/{mirror}/wait", { mirror: name }, { verify: true });
     show(
       <p>
         The mirror is current.{" "}
@@ -78,7 +81,7 @@ function Actions({ mirror: { name } }: { mirror: Mirror }) {
         admin
         label="Change"
         title={`Change mirror ${name}`}
-        submit={(value) => call("PATCH", path, settingsOf(value))}
+        submit={(value) => call("PATCH /v1/mirrors/{mirror}", { mirror: name }, settingsOf(value))}
       >
         <Settings hint="Leave empty to keep the setting." />
       </Action>
@@ -88,7 +91,9 @@ function Actions({ mirror: { name } }: { mirror: Mirror }) {
         label="Switch"
         title={`Switch to mirror ${name}`}
         confirm={name}
-        submit={(value) => call("POST", `${path}/switch`, { allow_loss: !!value("loss") })}
+        submit={(value) =>
+          call("POST /v1/mirrors/{mirror}/switch", { mirror: name }, { allow_loss: !!value("loss") })
+        }
       >
         <p>The mirror replaces its source as the bucket of the volumes. Use this when the source is lost.</p>
         <Select
@@ -103,7 +108,7 @@ function Actions({ mirror: { name } }: { mirror: Mirror }) {
         label="Remove"
         title={`Remove mirror ${name}`}
         confirm={name}
-        submit={() => call("DELETE", path)}
+        submit={() => call("DELETE /v1/mirrors/{mirror}", { mirror: name })}
       >
         <p>The mirror keeps its objects, but is no longer updated. A standby that follows it falls behind.</p>
       </Action>
@@ -113,7 +118,7 @@ function Actions({ mirror: { name } }: { mirror: Mirror }) {
 
 export const Mirrors = () => (
   <Card title="Mirrors" actions={<Add />}>
-    <Loaded from={usePoll<Mirror[]>("v1/mirrors")}>
+    <Loaded from={usePoll("GET /v1/mirrors")}>
       {(mirrors) => (
         <>
           <Table

@@ -48,7 +48,7 @@ const TrafficCharts = ({ period = "", ...props }: Samples & { period?: string })
 
 /** The site's last hour, for the overview. */
 export function RecentLoad() {
-  const { data: c, error } = usePoll<Charts>("v1/charts?seconds=3600", 15_000);
+  const { data: c, error } = usePoll("GET /v1/charts", { seconds: "3600" }, 15_000);
   const missing =
     c?.recording === false
       ? "Charts are kept once the upgrade is finalized."
@@ -108,7 +108,7 @@ function Waits({ history: { waits: w } }: { history: History }) {
 
 function Live({ volume }: { volume: string }) {
   return (
-    <Loaded from={usePoll<History>(url`v1/volumes/${volume}/history`)}>
+    <Loaded from={usePoll("GET /v1/volumes/{name}/history", { name: volume })}>
       {(h) => (
         <>
           {h.samples.length > 0 && (
@@ -282,7 +282,7 @@ function Period({
   end: number;
   zoom: Zoom;
 }) {
-  const charts = usePoll<Charts>(url`v1/charts?volume=${volume}&seconds=${seconds}&end=${end}`, 20_000);
+  const charts = usePoll("GET /v1/charts", { volume, seconds: `${seconds}`, end: `${end}` }, 20_000);
   return <Loaded from={charts}>{(c) => <Recorded charts={c} site={!volume} zoom={zoom} />}</Loaded>;
 }
 

@@ -1,5 +1,5 @@
 // The nodes that hold a volume, and the choice of the one that serves it.
-import { call, url } from "./api";
+import { call } from "./api";
 import { nodeName, sorted } from "./fleet";
 import { Action, Select, type Values } from "./form";
 import type { Overview, Volume } from "./types";
@@ -11,13 +11,16 @@ interface Props {
 }
 
 const moveTimeoutSeconds = 45; // below the usual timeout of a reverse proxy
-const path = (v: Volume) => url`v1/volumes/${v.uuid}/owner`;
 
 function Move({ volume: v, overview: o }: Props) {
   const servers = o.nodes.filter((n) => n.condition === "up" && !n.witness);
   const nodes = sorted(servers, { name: (n) => n.name }, "name");
   const submit = (value: Values) =>
-    call("PUT", path(v), { node: value("node"), timeout_seconds: moveTimeoutSeconds });
+    call(
+      "PUT /v1/volumes/{name}/owner",
+      { name: v.uuid },
+      { node: value("node"), timeout_seconds: moveTimeoutSeconds },
+    );
   return (
     <Action label="Move" title={`Move ${v.name}`} disabled={!nodes.length} submit={submit}>
       <Select
@@ -37,7 +40,11 @@ function Move({ volume: v, overview: o }: Props) {
 }
 
 const Release = ({ volume: v }: { volume: Volume }) => (
-  <Action label="Release" title={`Release ${v.name}`} submit={() => call("DELETE", path(v))}>
+  <Action
+    label="Release"
+    title={`Release ${v.name}`}
+    submit={() => call("DELETE /v1/volumes/{name}/owner", { name: v.uuid })}
+  >
     <p>The cluster chooses the node that serves this volume again, and may move it to balance the load.</p>
   </Action>
 );

@@ -1,6 +1,6 @@
 // Choosing and showing a volume's durability.
 import { useContext } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { levelsOf, presetOf, presets } from "./durability";
 import { policyOf } from "./fleet";
 import { Action, Choice, Field, Select, SizeField, sizeOf, type Values } from "./form";
@@ -84,7 +84,7 @@ export function policyChange(value: Values, o: Overview, old?: Policy) {
       value("recovery_point") || old?.recovery_point_seconds ? Number(value("recovery_point")) : undefined,
     ack: value("ack") || preset.ack,
     flush: value("flush") || preset.flush,
-    on_unmet: value("on_unmet") || null,
+    on_unmet: value("on_unmet") || undefined,
   };
 }
 
@@ -96,10 +96,11 @@ interface Props {
 function ChangeDurability({ volume: v, overview: o }: Props) {
   const preset = presetOf(v.policy, o.member);
   const submit = (value: Values) =>
-    call("PATCH", url`v1/volumes/${v.uuid}`, {
-      ...policyChange(value, o, v.policy),
-      dirty_budget_bytes: sizeOf(value),
-    });
+    call(
+      "PATCH /v1/volumes/{name}",
+      { name: v.uuid },
+      { ...policyChange(value, o, v.policy), dirty_budget_bytes: sizeOf(value) },
+    );
   return (
     <Action label="Change durability" title={`Durability of ${v.name}`} submit={submit}>
       {preset === "custom" && (

@@ -53,7 +53,6 @@ interface Props {
 }
 
 function ProblemAction({ problem: p, overview, volume }: Props & { problem: Problem }) {
-  const path = url`v1/problems/${p.id}`;
   const volumes = volume ? [volume] : (p.volumes ?? []);
   if (p.action === "acknowledge")
     return (
@@ -61,7 +60,11 @@ function ProblemAction({ problem: p, overview, volume }: Props & { problem: Prob
         label="Acknowledge"
         title={`Acknowledge: ${p.title}`}
         submit={() =>
-          call("POST", `${path}/acknowledge`, { volumes: volume ? volumes : [], before: overview.time })
+          call(
+            "POST /v1/problems/{problem}/acknowledge",
+            { problem: p.id },
+            { volumes: volume ? volumes : [], before: overview.time },
+          )
         }
       >
         <p>{sentence(p.next)}</p>
@@ -78,7 +81,9 @@ function ProblemAction({ problem: p, overview, volume }: Props & { problem: Prob
     <Action
       label={p.dismissed ? "Show again" : "Dismiss"}
       title={p.title}
-      submit={() => call(p.dismissed ? "DELETE" : "POST", `${path}/dismiss`)}
+      submit={() =>
+        call(`${p.dismissed ? "DELETE" : "POST"} /v1/problems/{problem}/dismiss`, { problem: p.id })
+      }
     >
       <p>{sentence(p.summary)}</p>
       <p>This applies to every user. A dismissed notice returns when it affects another volume.</p>

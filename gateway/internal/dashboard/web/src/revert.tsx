@@ -1,24 +1,25 @@
 // Returning a volume to an earlier state in place, and undoing that.
 import { useContext, useState } from "preact/hooks";
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Select, TimeField, timeOf, type Progress, type Values } from "./form";
 import { timestamp } from "./format";
 import { usePoll } from "./live";
-import type { Reverted, Snapshot, Volume } from "./types";
+import type { Snapshot, Volume } from "./types";
 import { Loaded, Notice, Site } from "./ui";
 
 const undoPrefix = "before-revert-";
 const undoOfferedMs = 86_400_000;
 const listedSnapshots = 200;
 
-const useSnapshots = (v: Volume) => usePoll<Snapshot[]>(url`v1/volumes/${v.uuid}/snapshots`, 60_000);
+const useSnapshots = (v: Volume) => usePoll("GET /v1/volumes/{name}/snapshots", { name: v.uuid }, 60_000);
 const usable = (all: Snapshot[] = []) => all.filter((s) => !s.deleted && !s.damage).toReversed();
 
 async function revert(v: Volume, to: { at: string } | { snapshot: string }, value: Values) {
-  return call<Reverted>("POST", url`v1/volumes/${v.uuid}/revert`, {
-    ...to,
-    ignore_offline: !!value("offline"),
-  });
+  return call(
+    "POST /v1/volumes/{name}/revert",
+    { name: v.uuid },
+    { ...to, ignore_offline: !!value("offline") },
+  );
 }
 
 /** The server refuses a volume that a host uses, but cannot see the hosts of a node that is down. */

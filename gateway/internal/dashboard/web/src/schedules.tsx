@@ -1,5 +1,5 @@
 // Snapshot schedules.
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Field, mayChange, Select, type Values } from "./form";
 import { count, number, sentence, timestamp } from "./format";
 import { usePoll } from "./live";
@@ -109,22 +109,23 @@ function EditSchedule({ volume, old }: { volume?: string; old?: Schedule }) {
       every_seconds: Number(value("every")),
       offset_seconds: Math.round(Number(value("offset")) * 60),
       keep: Number(value("keep")),
-      ...Object.fromEntries(tiers.map((tier) => [`keep_${tier}`, Number(value(tier))])),
+      keep_hourly: Number(value("hourly")),
+      keep_daily: Number(value("daily")),
+      keep_weekly: Number(value("weekly")),
+      keep_monthly: Number(value("monthly")),
+      keep_yearly: Number(value("yearly")),
       at: value("at"),
       time_zone: value("zone").trim(),
       replace: !!old,
     };
     if (!value("prune")) {
-      const { would_delete: doomed } = await call<Schedule>("POST", "v1/schedules", {
-        ...request,
-        dry_run: true,
-      });
+      const { would_delete: doomed } = await call("POST /v1/schedules", {}, { ...request, dry_run: true });
       if (doomed?.length)
         throw new Error(
           `these settings delete ${count(doomed.length, "existing snapshot")}, such as ${doomed.slice(0, 3).join(", ")}. Keep more, or allow the deletion.`,
         );
     }
-    await call("POST", "v1/schedules", request);
+    await call("POST /v1/schedules", {}, request);
   }
   return (
     <Action label={old ? "Change" : "Add schedule"} title={old && `Change ${old.name}`} submit={submit}>
@@ -174,7 +175,7 @@ function EditSchedule({ volume, old }: { volume?: string; old?: Schedule }) {
 
 /** Lists the schedules of a volume, or without one those that select their volumes. */
 export function Schedules({ volume }: { volume?: string }) {
-  const schedules = usePoll<Schedule[]>("v1/schedules");
+  const schedules = usePoll("GET /v1/schedules");
   return (
     <Card
       title={volume ? "Snapshot schedules" : "Schedules by label or prefix"}
@@ -203,7 +204,7 @@ export function Schedules({ volume }: { volume?: string }) {
                       label="Delete"
                       title={`Delete schedule ${s.name}`}
                       kind="danger"
-                      submit={() => call("DELETE", url`v1/schedules/${s.name}`)}
+                      submit={() => call("DELETE /v1/schedules/{schedule}", { schedule: s.name })}
                     >
                       <p>Stop taking these snapshots of {describeVolumes(s)}. Existing ones are kept.</p>
                     </Action>

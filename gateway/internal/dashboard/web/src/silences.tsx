@@ -1,5 +1,5 @@
 // Timed silences. They stop notifications, and hide nothing.
-import { call, url } from "./api";
+import { call } from "./api";
 import { Action, Field, Select } from "./form";
 import { timestamp, words } from "./format";
 import type { Overview, Problem } from "./types";
@@ -13,10 +13,11 @@ export const Silence = ({ problem }: { problem?: Problem }) => (
     label={problem ? "Silence" : "Silence all"}
     title={`Silence: ${problem?.title ?? "all present and new problems"}`}
     submit={(value) =>
-      call("PUT", url`v1/silences/${problem?.id ?? "all"}`, {
-        duration_seconds: Number(value("seconds")),
-        reason: value("reason"),
-      })
+      call(
+        "PUT /v1/silences/{problem}",
+        { problem: problem?.id ?? "all" },
+        { duration_seconds: Number(value("seconds")), reason: value("reason") },
+      )
     }
   >
     <p>Notifications stop for this long. Problems stay visible, and still count for the verdict.</p>
@@ -41,7 +42,10 @@ export function Silences({ overview: o }: { overview: Overview }) {
           Reason: (s) => s.reason,
           Actions: (s) => (
             <div class="actions">
-              <Action label="End silence" submit={() => call("DELETE", url`v1/silences/${s.problem}`)}>
+              <Action
+                label="End silence"
+                submit={() => call("DELETE /v1/silences/{problem}", { problem: s.problem })}
+              >
                 <p>{subject(s.problem)}: notifications resume, unless another silence applies.</p>
               </Action>
             </div>

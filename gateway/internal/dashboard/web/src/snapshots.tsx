@@ -6,7 +6,7 @@ import { Action, Field, mayChange, SizeField, sizeOf, type Values } from "./form
 import { bytes, count, number, timestamp } from "./format";
 import { ExportImage } from "./images";
 import { usePoll } from "./live";
-import type { Snapshot, SnapshotDiff, Volume } from "./types";
+import type { Snapshot, Volume } from "./types";
 import { Badge, Card, contains, Loaded, Search, Status, Table, VolumeLink } from "./ui";
 
 /** The gateway files its own snapshots under names that no schedule can have. */
@@ -25,13 +25,13 @@ export const GroupField = ({ initial }: { initial: string[] }) => (
   />
 );
 
-export const groupOf = (value: Values) => value("volumes").match(/[^\s,]+/g);
+export const groupOf = (value: Values) => value("volumes").match(/[^\s,]+/g) ?? [];
 
 const TakeSnapshot = ({ volume }: { volume: string }) => (
   <Action
     label="Take snapshot"
     submit={(value) =>
-      call("POST", "v1/group-snapshots", { name: value("name").trim(), volumes: groupOf(value) })
+      call("POST /v1/group-snapshots", {}, { name: value("name").trim(), volumes: groupOf(value) })
     }
   >
     <Field label="Name" name="name" required />
@@ -43,7 +43,7 @@ const Flatten = ({ volume: v }: { volume: Volume }) => (
   <Action
     label="Flatten"
     title={`Flatten ${v.name}`}
-    submit={() => call("POST", url`v1/volumes/${v.name}/flatten`)}
+    submit={() => call("POST /v1/volumes/{name}/flatten", { name: v.name })}
   >
     <p>Copy the data that this clone shares with its origin. Its existing snapshots still need the origin.</p>
     <p>Keep this tab open. You may close the dialog and follow the progress on the overview.</p>
@@ -52,10 +52,9 @@ const Flatten = ({ volume: v }: { volume: Volume }) => (
 
 function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: boolean }) {
   const name = `${s.volume}@${s.name}`;
-  const path = url`v1/volumes/${s.volume}`;
   async function clone(value: Values) {
     const request = { snapshot: s.uuid, name: value("name").trim(), size_bytes: sizeOf(value) };
-    await call("POST", `${path}/clone`, request);
+    await call("POST /v1/volumes/{name}/clone", { name: s.volume }, request);
     location.hash = url`/volumes/${request.name}`;
   }
   return (
@@ -71,7 +70,7 @@ function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: 
         title={`Roll back to ${name}`}
         kind="danger"
         confirm={s.volume}
-        submit={() => call("POST", `${path}/rollback`, { snapshot: s.uuid })}
+        submit={() => call("POST /v1/volumes/{name}/rollback", { name: s.volume }, { snapshot: s.uuid })}
       >
         <p>Writes since {timestamp(s.created)} are discarded. All snapshots are kept.</p>
         {mapped && <p>This volume is mapped. Unmap it first.</p>}
@@ -81,7 +80,9 @@ function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: 
         title={`Delete ${name}`}
         kind="danger"
         confirm={s.name}
-        submit={() => call("DELETE", `${path}/snapshots/${s.uuid}`)}
+        submit={() =>
+          call("DELETE /v1/volumes/{name}/snapshots/{snapshot}", { name: s.volume, snapshot: s.uuid })
+        }
       >
         <p>This cannot be undone. Clones of the snapshot are not affected.</p>
         {s.frees_bytes != null && <p>It frees about {bytes(s.frees_bytes)} in the bucket.</p>}
@@ -91,8 +92,8 @@ function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: 
 }
 
 function Changes({ from, to, close }: { from?: Snapshot; to: Snapshot; close: () => void }) {
-  const path = url`v1/volumes/${to.volume}/snapshots/${to.uuid}/diff?from=${from?.uuid ?? ""}`;
-  const diff = usePoll<SnapshotDiff>(path, Infinity); // it reads two maps from the bucket
+  const params = { name: to.volume, snapshot: to.uuid, from: from?.uuid };
+  const diff = usePoll("GET /v1/volumes/{name}/snapshots/{snapshot}/diff", params, Infinity); // it reads two maps from the bucket
   return (
     <Card
       title={from ? `Changes from ${from.name} to ${to.name}` : `Data in ${to.name}`}
@@ -122,7 +123,7 @@ function Changes({ from, to, close }: { from?: Snapshot; to: Snapshot; close: ()
 }
 
 export function Snapshots({ volume: v }: { volume: Volume }) {
-  const snapshots = usePoll<Snapshot[]>(url`v1/volumes/${v.name}/snapshots`);
+  const snapshots = usePoll("GET /v1/volumes/{name}/snapshots", { name: v.name });
   const [compared, compare] = useState<string>();
   const [query, setQuery] = useState("");
   const live = snapshots.data?.filter((s) => !s.deleted) ?? [];
@@ -211,10 +212,11 @@ export function RecoveryDrill({ target }: { target: string }) {
       label="Recovery drill"
       admin
       submit={(value) =>
-        call("POST", url`v1/targets/${target}/luns`, {
-          from: value("from").trim(),
-          volume: value("snapshot").trim(),
-        })
+        call(
+          "POST /v1/targets/{target}/luns",
+          { target },
+          { from: value("from").trim(), volume: value("snapshot").trim() },
+        )
       }
     >
       <p>Map a snapshot from another site's bucket, read-only. That site keeps serving the volume.</p>

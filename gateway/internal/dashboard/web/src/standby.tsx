@@ -104,7 +104,7 @@ function Site({ standby: s }: { standby: Standby }) {
 }
 
 export function StandbySite({ actions }: { actions?: ComponentChildren }) {
-  const standby = usePoll<Standby>("v1/standby", pollMs);
+  const standby = usePoll("GET /v1/standby", {}, pollMs);
   return (
     <Card title="Standby site" actions={actions}>
       <Loaded from={standby}>{(s) => <Site standby={s} />}</Loaded>

@@ -2,7 +2,7 @@
 import { call } from "./api";
 import { Action, Field, type Progress, type Values } from "./form";
 import { count, sentence } from "./format";
-import type { Promoted, Standby } from "./types";
+import type { Promoted } from "./types";
 import { Notice } from "./ui";
 
 const notices = (texts: string[]) => texts.map((text) => <Notice key={text}>{sentence(text)}.</Notice>);
@@ -18,7 +18,7 @@ function summary(p: Promoted) {
 const promote =
   (dry_run: boolean) =>
   async (_: Values, { show }: Progress) => {
-    const p = await call<Promoted>("POST", "v1/standby/promote", { dry_run });
+    const p = await call("POST /v1/standby/promote", {}, { dry_run });
     const errors = (p.volumes ?? []).filter((v) => v.error).map((v) => `volume ${v.name}: ${v.error}`);
     show(
       <>
@@ -29,7 +29,7 @@ const promote =
   };
 
 async function handOver(value: Values, { show }: Progress) {
-  const { warnings } = await call<Standby>("POST", "v1/standby/handover", { to: value("to") });
+  const { warnings } = await call("POST /v1/standby/handover", {}, { to: value("to") });
   show(
     <>
       <p>The volumes are handed over. Now promote the standby site.</p>
@@ -43,13 +43,13 @@ export function StandbyActions({ role }: { role?: string }) {
   const only = (...roles: string[]) => ({ admin: true, disabled: !roles.includes(role || "none") });
   return (
     <>
-      <Action {...only("none")} label="Publish" submit={() => call("POST", "v1/standby/publish", {})}>
+      <Action {...only("none")} label="Publish" submit={() => call("POST /v1/standby/publish", {}, {})}>
         <p>Publishes this site's configuration and progress in its buckets, for a standby site to follow.</p>
       </Action>
       <Action
         {...only("none")}
         label="Follow"
-        submit={(value) => call("POST", "v1/standby/follow", { url: value("url") })}
+        submit={(value) => call("POST /v1/standby/follow", {}, { url: value("url") })}
       >
         <Field label="Bucket URL" name="url" hint="The active site's bucket, or a mirror of it." required />
       </Action>
@@ -87,7 +87,7 @@ export function StandbyActions({ role }: { role?: string }) {
         kind="danger"
         label="End role"
         confirm="end"
-        submit={() => call("DELETE", "v1/standby")}
+        submit={() => call("DELETE /v1/standby")}
       >
         <p>Stops publishing or following. The standby is then no longer ready to take over.</p>
       </Action>

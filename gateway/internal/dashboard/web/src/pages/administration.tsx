@@ -1,9 +1,9 @@
 // The jobs of an admin that concern the whole site.
-import { base64, call, save, send, url } from "../api";
+import { base64, call, save, send } from "../api";
 import { Action, Field, isAdmin, Select, SizeField, sizeOf, type Progress, type Values } from "../form";
 import { bytes, count, date } from "../format";
 import { usePoll } from "../live";
-import type { AccessToken, Keys, Upgrade } from "../types";
+import type { Keys } from "../types";
 import {
   Card,
   Details,
@@ -20,15 +20,19 @@ import {
 
 function CreateToken() {
   async function submit(value: Values, { show }: Progress) {
-    const token = await call<AccessToken>("POST", "v1/tokens", {
-      name: value("name").trim(),
-      role: value("role"),
-      valid_seconds: value("days") ? Number(value("days")) * 86400 : undefined,
-      scope:
-        value("prefix") || value("size")
-          ? { prefix: value("prefix").trim(), quota_bytes: sizeOf(value) }
-          : undefined,
-    });
+    const token = await call(
+      "POST /v1/tokens",
+      {},
+      {
+        name: value("name").trim(),
+        role: value("role"),
+        valid_seconds: value("days") ? Number(value("days")) * 86400 : undefined,
+        scope:
+          value("prefix") || value("size")
+            ? { prefix: value("prefix").trim(), quota_bytes: sizeOf(value) }
+            : undefined,
+      },
+    );
     show(
       <>
         <p>Copy the token now. It is not shown again.</p>
@@ -63,7 +67,7 @@ function CreateToken() {
 }
 
 function Tokens() {
-  const tokens = usePoll<AccessToken[]>("v1/tokens");
+  const tokens = usePoll("GET /v1/tokens");
   return (
     <Card title="API tokens" actions={<CreateToken />}>
       <Loaded from={tokens}>
@@ -92,7 +96,7 @@ function Tokens() {
                   title={`Revoke ${t.name}`}
                   kind="danger"
                   confirm={t.name}
-                  submit={() => call("DELETE", url`v1/tokens/${t.name}`)}
+                  submit={() => call("DELETE /v1/tokens/{token}", { token: t.name })}
                 >
                   <p>The token stops working at once, and its dashboard sessions end.</p>
                 </Action>
@@ -145,12 +149,12 @@ function KeyUse({ keys: { nodes, volumes } }: { keys: Keys }) {
 }
 
 function MasterKeys() {
-  const keys = usePoll<Keys>("v1/keys", Infinity); // it reads the bucket
+  const keys = usePoll("GET /v1/keys", {}, Infinity); // it reads the bucket
   return (
     <Card
       title="Master keys"
       actions={
-        <Action label="Rotate keys" submit={() => call("POST", "v1/keys/rotate")}>
+        <Action label="Rotate keys" submit={() => call("POST /v1/keys/rotate")}>
           <p>
             On every node, put the new key on the first line of the key file and keep the old one below it.
           </p>
@@ -167,13 +171,13 @@ function MasterKeys() {
 }
 
 function FormatLevel() {
-  const upgrade = usePoll<Upgrade>("v1/upgrade");
+  const upgrade = usePoll("GET /v1/upgrade");
   const finalize = (
     <Action
       label="Finalize"
       title="Finalize the upgrade"
       confirm="finalize"
-      submit={() => call("POST", "v1/upgrade/finalize")}
+      submit={() => call("POST /v1/upgrade/finalize")}
     >
       <p>Enable the features that need a new format. Afterwards no node can return to an earlier release.</p>
     </Action>
@@ -214,7 +218,7 @@ function FormatLevel() {
 function ExportConfig() {
   async function submit(value: Values) {
     if (value("passphrase") !== value("again")) throw new Error("the passphrases differ");
-    const config = await call("POST", "v1/config/export", { passphrase: base64(value("passphrase")) });
+    const config = await call("POST /v1/config/export", {}, { passphrase: base64(value("passphrase")) });
     save("isergate-config.json", new Blob([JSON.stringify(config, null, 2), "\n"]));
   }
   return (
@@ -235,7 +239,7 @@ const SupportBundle = () => (
   <Action
     label="Download bundle"
     title="Support bundle"
-    submit={async () => save("isergate-support.tar.gz", await (await send("v1/support-bundle", {})).blob())}
+    submit={async () => save("isergate-support.tar.gz", await (await send("GET /v1/support-bundle")).blob())}
   >
     <p>The bundle has no secrets and no volume data. It does have the names of volumes, hosts and buckets.</p>
   </Action>
@@ -246,7 +250,7 @@ const TestWebhook = () => (
     label="Send test"
     title="Test the webhook"
     submit={async (_, { show }) => {
-      await call("POST", "v1/webhook/test");
+      await call("POST /v1/webhook/test");
       show(<Notice tone="ok">The receiver accepted the message.</Notice>);
     }}
   >

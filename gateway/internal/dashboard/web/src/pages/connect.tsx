@@ -1,7 +1,5 @@
 import { useState } from "preact/hooks";
-import { url } from "../api";
 import { usePoll } from "../live";
-import type { Target } from "../types";
 import { Card, Copy, Heading, Loaded, Script } from "../ui";
 
 export const clientKinds = {
@@ -17,12 +15,9 @@ export const clientKinds = {
 export function ConnectPage({ target }: { target: string }) {
   const [kind, setKind] = useState("linux");
   const [chosen, setChosen] = useState<string>();
-  const acls = usePoll<Target[]>("v1/targets", 30_000).data?.find((t) => t.name === target)?.acls ?? [];
+  const acls = usePoll("GET /v1/targets", {}, 30_000).data?.find((t) => t.name === target)?.acls ?? [];
   const initiator = chosen ?? acls[0]?.initiator ?? "";
-  const commands = usePoll<{ text: string }>(
-    url`v1/targets/${target}/connect?for=${kind}&initiator=${initiator}`,
-    30_000,
-  );
+  const commands = usePoll("GET /v1/targets/{target}/connect", { target, for: kind, initiator }, 30_000);
   return (
     <>
       <Heading title="Connect">

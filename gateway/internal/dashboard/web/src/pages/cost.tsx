@@ -191,7 +191,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
 }
 
 export function CostPage() {
-  const cost = usePoll<Cost>("v1/cost", 30_000);
+  const cost = usePoll("GET /v1/cost", {}, 30_000);
   const [query, setQuery] = useState("");
   return (
     <>

@@ -12,7 +12,7 @@ import { Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
 const listedVolumes = 3;
 
 const nameHost = (value: Values, initiator: string, rename: boolean) =>
-  call("PUT", url`v1/hosts/${value("name").trim()}`, { initiator, rename });
+  call("PUT /v1/hosts/{host}", { host: value("name").trim() }, { initiator, rename });
 
 const AddHost = ({ overview: o }: { overview: Overview }) => (
   <Action
@@ -43,7 +43,7 @@ const HostActions = ({ host: h }: { host: Host }) => (
         label="Remove"
         title={`Remove ${h.name}`}
         kind="danger"
-        submit={() => call("DELETE", url`v1/hosts/${h.name ?? ""}`)}
+        submit={() => call("DELETE /v1/hosts/{host}", { host: h.name ?? "" })}
       >
         <p>Forget this name of {h.initiator}.</p>
       </Action>
@@ -81,7 +81,7 @@ function Disks({ host: h }: { host: Host }) {
 }
 
 export function HostsPage({ overview }: { overview: Overview }) {
-  const hosts = usePoll<Host[]>("v1/hosts");
+  const hosts = usePoll("GET /v1/hosts");
   const [query, setQuery] = useState("");
   return (
     <>

@@ -1,8 +1,8 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { timestamp, words } from "../format";
-import { usePoll } from "../live";
-import type { AuditEntry, Event, Gathered } from "../types";
+import { usePoll, type Live } from "../live";
+import type { Event, Gathered } from "../types";
 import {
   Badge,
   Card,
@@ -40,14 +40,13 @@ export const EventTable = ({ events, size }: { events: Event[]; size?: number })
 
 function LogPage<T extends object>({
   title,
-  path,
+  log,
   children,
 }: {
   title: string;
-  path: string;
+  log: Live<Gathered<T>>;
   children: (items: T[]) => ComponentChildren;
 }) {
-  const log = usePoll<Gathered<T>>(path);
   const [query, setQuery] = useState("");
   const matches = (item: T) =>
     contains(
@@ -72,13 +71,13 @@ function LogPage<T extends object>({
 }
 
 export const EventsPage = () => (
-  <LogPage<Event> title="Events" path="v1/cluster/events">
+  <LogPage title="Events" log={usePoll("GET /v1/cluster/events")}>
     {(events) => <EventTable events={events} />}
   </LogPage>
 );
 
 export const AuditPage = () => (
-  <LogPage<AuditEntry> title="Audit log" path="v1/cluster/audit">
+  <LogPage title="Audit log" log={usePoll("GET /v1/cluster/audit")}>
     {(entries) => (
       <Table
         rows={entries.toReversed()}

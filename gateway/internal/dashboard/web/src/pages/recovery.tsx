@@ -1,6 +1,6 @@
 // Whether the volumes can be restored: checks, mirrors and the standby site.
 import { useState } from "preact/hooks";
-import { call, url } from "../api";
+import { call } from "../api";
 import { runBatch } from "../batch";
 import { Coverage } from "../coverage";
 import { Action, type Progress } from "../form";
@@ -40,7 +40,7 @@ const columns = {
 };
 
 async function check(v: { uuid: string }) {
-  const { checks } = await call<Checked>("POST", url`v1/volumes/${v.uuid}/check-recovery`);
+  const { checks } = await call("POST /v1/volumes/{name}/check-recovery", { name: v.uuid });
   const bad = (checks ?? []).filter((c) => c.result === "failed" || c.result === "inconclusive");
   if (bad.length) throw new Error(bad.map((c) => `${source(c)}: ${c.result}`).join("; "));
 }
@@ -126,7 +126,7 @@ function Checks({ volumes }: { volumes: Checked[] }) {
 }
 
 export function RecoveryPage({ overview }: { overview: Overview }) {
-  const checks = usePoll<Checked[]>("v1/recovery");
+  const checks = usePoll("GET /v1/recovery");
   const role = standbyRole(overview);
   return (
     <>

@@ -1,11 +1,11 @@
 // Restoring volumes that a bucket has and this site lacks.
 import { useRef, useState } from "preact/hooks";
-import { call, load, messageOf, url } from "../api";
+import { call, load, messageOf } from "../api";
 import { BulkAction, useSelection } from "../bulk";
 import { Field, Select, type Values } from "../form";
 import { sentence, timestamp } from "../format";
 import type { Live } from "../live";
-import type { Overview, RestoreVolume, Restored } from "../types";
+import type { Overview, RestoreVolume } from "../types";
 import { Card, contains, Empty, Heading, Notice, Search, Table } from "../ui";
 
 function Choices({ list, overview: o }: { list: RestoreVolume[]; overview: Overview }) {
@@ -22,7 +22,7 @@ function Choices({ list, overview: o }: { list: RestoreVolume[]; overview: Overv
       as: value("as").trim() || r.as,
       new_identity: value("identity") === "new",
     };
-    const { time, lsn, loss, policy_warning } = await call<Restored>("POST", "v1/restore", request);
+    const { time, lsn, loss, policy_warning } = await call("POST /v1/restore", {}, request);
     return [lsn ? `Has the writes up to ${timestamp(time)}.` : "Has no writes.", loss, policy_warning]
       .filter(Boolean)
       .join(" ");
@@ -75,7 +75,7 @@ export function RestorePage({ overview: o }: { overview: Overview }) {
     event.preventDefault();
     const request = ++latest.current;
     setFound({});
-    const result = await load<RestoreVolume[]>(url`v1/restore?from=${from.trim()}`).then(
+    const result = await load("GET /v1/restore", { from: from.trim() }).then(
       (data) => ({ data }),
       (e) => ({ error: messageOf(e) }),
     );

@@ -34,7 +34,7 @@ export function RunbookProvider({ children }: { children: Children }) {
   const stale = useContext(Stale);
   useEffect(() => {
     if (stale) return;
-    send("runbook.md", {})
+    send("GET /runbook.md")
       .then(async (response) => setRunbook({ data: entriesOf(await response.text()) }))
       .catch((e) => {
         const error = `cannot load the runbook: ${messageOf(e)}. Reload the page.`;

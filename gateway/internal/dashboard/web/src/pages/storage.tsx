@@ -1,5 +1,5 @@
 // A volume's use of its bucket.
-import { call, url } from "../api";
+import { call } from "../api";
 import { Action, Select } from "../form";
 import { bytes, number } from "../format";
 import { Integrity } from "../jobs";
@@ -33,12 +33,14 @@ export function Storage({ volume }: { volume: Volume }) {
         }}
       />
       <div class="actions footnote">
-        <Action label="Collect garbage" submit={() => call("POST", url`v1/volumes/${name}/gc`, {})}>
+        <Action label="Collect garbage" submit={() => call("POST /v1/volumes/{name}/gc", { name }, {})}>
           <p>Starts a full cycle. Dead objects are deleted after the grace period.</p>
         </Action>
         <Action
           label="Set compression"
-          submit={(value) => call("PATCH", url`v1/volumes/${name}`, { compress: value("compress") === "on" })}
+          submit={(value) =>
+            call("PATCH /v1/volumes/{name}", { name }, { compress: value("compress") === "on" })
+          }
         >
           <Select
             label="Compress new data"

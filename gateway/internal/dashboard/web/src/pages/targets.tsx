@@ -6,7 +6,7 @@ import { mayChange } from "../form";
 import { timestamp } from "../format";
 import { usePoll } from "../live";
 import { RecoveryDrill } from "../snapshots";
-import type { Gathered, Overview, Session, Target } from "../types";
+import type { Overview, Target } from "../types";
 import {
   Badge,
   Card,
@@ -29,7 +29,7 @@ export const ConnectLink = ({ target }: { target: string }) => (
 );
 
 export function Initiators({ targets }: { targets: string[] }) {
-  const sessions = usePoll<Gathered<Session>>("v1/cluster/sessions");
+  const sessions = usePoll("GET /v1/cluster/sessions");
   const wanted = new Set(targets);
   return (
     <Card title="Connected initiators">
@@ -133,7 +133,7 @@ const TargetCard = ({ target: t }: { target: Target }) => (
 );
 
 export function TargetsPage({ overview }: { overview: Overview }) {
-  const targets = usePoll<Target[]>("v1/targets");
+  const targets = usePoll("GET /v1/targets");
   const [query, setQuery] = useState("");
   const matching = (targets.data ?? []).filter((t) =>
     contains([t.name, t.host_name, ...t.luns.map((l) => l.volume), ...t.acls.map((a) => a.initiator)], query),

@@ -158,7 +158,7 @@ export function VolumePage({
   overview: Overview;
 }) {
   const tab = tabs.find((t) => t === wanted) ?? "summary";
-  const volume = usePoll<Volume>(url`v1/volumes/${name}`, 2_000);
+  const volume = usePoll("GET /v1/volumes/{name}", { name }, 2_000);
   const trash = volume.data?.trash;
   const summary = o.volumes.find((v) => v.name === name);
   // "standby" is another node's view, given when the owner does not answer.
