@@ -2,6 +2,7 @@
 import { render } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { currentLogin, logOut } from "./api";
+import { ErrorBoundary } from "./boundary";
 import { nodeName } from "./fleet";
 import { clock, timestamp } from "./format";
 import { useOverview } from "./live";
@@ -190,7 +191,9 @@ function Frame({ login, route }: { login: Login; route: Route }) {
             {(overview) => (
               <Site.Provider value={overview}>
                 <RunbookProvider>
-                  <Page route={route} overview={overview} />
+                  <ErrorBoundary route={route}>
+                    <Page route={route} overview={overview} />
+                  </ErrorBoundary>
                 </RunbookProvider>
               </Site.Provider>
             )}

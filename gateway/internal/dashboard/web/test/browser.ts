@@ -66,6 +66,13 @@ page.on("response", (response) => {
   else requestFailed(response.request(), `status of ${response.status()}`);
 });
 
+/** Requires that the page has logged an error that matches, which is then no failure. */
+export function takeLoggedErrors(pattern: RegExp) {
+  const others = findings.filter((finding) => !pattern.test(finding));
+  assert(others.length < findings.length, `no logged error matches ${pattern}`);
+  findings.splice(0, Infinity, ...others);
+}
+
 export const find = (selector: string, hasText: string | RegExp) =>
   page.locator(selector, { hasText }).first();
 export const see = (selector: string, text: string | RegExp = "") => find(selector, text).waitFor();

@@ -1,6 +1,18 @@
 // Pages with replies that a healthy gateway does not give, for TestDashboardPages.
 import assert from "node:assert/strict";
-import { ask, expectErrors, find, inspect, markup, page, run, see, visit } from "./browser";
+import {
+  ask,
+  expectErrors,
+  find,
+  inspect,
+  markup,
+  page,
+  press,
+  run,
+  see,
+  takeLoggedErrors,
+  visit,
+} from "./browser";
 
 async function logIn() {
   await page.goto(await ask("link"));
@@ -50,4 +62,23 @@ async function runbookUnavailable() {
   expectErrors();
 }
 
-await run([logIn, runbook, runbookWithHTML, runbookUnavailable]);
+async function pageFailsToRender() {
+  await page.route("**/v1/cluster/events", (route) => route.fulfill({ json: {} }));
+  await visit("events");
+  await see("h1", "This page cannot be shown");
+  await see("[role=alert] code", "undefined");
+  await inspect("page-failure");
+  await find("nav a", "Volumes").press("Enter");
+  await see("td a", "db");
+  assert.deepEqual(await page.locator("h1").allTextContents(), ["Volumes"]);
+
+  await page.goBack();
+  await see("h1", "This page cannot be shown");
+  await page.unroute("**/v1/cluster/events");
+  await press("Try again");
+  await see("td", "db");
+  assert.deepEqual(await page.locator("h1").allTextContents(), ["Events"]);
+  takeLoggedErrors(/^TypeError: Cannot read properties of undefined/);
+}
+
+await run([logIn, pageFailsToRender, runbook, runbookWithHTML, runbookUnavailable]);
