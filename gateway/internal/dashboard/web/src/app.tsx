@@ -10,6 +10,7 @@ import { AdministrationPage } from "./pages/administration";
 import { ConnectPage } from "./pages/connect";
 import { CostPage } from "./pages/cost";
 import { HostsPage } from "./pages/hosts";
+import { JobsPage } from "./pages/jobs";
 import { LoginPage } from "./pages/login";
 import { AuditPage, EventsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
@@ -36,6 +37,7 @@ const sections = [
   ["targets", "Targets"],
   ["recovery", "Recovery"],
   ["cost", "Cost"],
+  ["jobs", "Jobs"],
   ["events", "Events"],
   ["audit", "Audit log"],
   ["administration", "Administration"],
@@ -101,6 +103,8 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       return <RestorePage overview={overview} />;
     case "administration":
       return <AdministrationPage />;
+    case "jobs":
+      return <JobsPage name={name} overview={overview} />;
     case "events":
       return <EventsPage />;
     case "audit":

@@ -133,6 +133,11 @@ function Entry(props: Props & { problem: Problem }) {
                 Nodes
               </a>
             )}
+            {p.code === "job_failing" && (
+              <a class="button" href="#/jobs">
+                Jobs
+              </a>
+            )}
             {p.code === "upgrade_pending" && (
               <a class="button" href="#/administration">
                 Administration

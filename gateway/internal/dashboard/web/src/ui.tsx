@@ -26,6 +26,7 @@ const icons = {
   nodes: "M3 4h18v6H3zM3 14h18v6H3zM7 7h.1M7 17h.1",
   recovery: "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4",
   targets: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
+  jobs: "M4 11a8 8 0 0 1 15-3M19 3v5h-5M20 13a8 8 0 0 1-15 3M5 21v-5h5",
   events: "M12 3a9 9 0 1 0 .01 0M12 7v5l3 2",
   audit: "M5 3h14v18H5zM9 8h6M9 12h6M9 16h3",
   cost: "M12 3v18M17 7c-2-3-10-3-10 1 0 5 10 3 10 8 0 4-8 4-10 1",

@@ -36,6 +36,7 @@ const pages = {
   nodes: "nodes",
   targets: "targets",
   connect: `targets/${target}`,
+  jobs: "jobs",
   events: "events",
   audit: "audit",
 };
@@ -242,6 +243,9 @@ async function surviveFaults() {
   await visit("volumes");
   await see("tr", /db01.*Online, 2 of 3 copies/);
   assert.doesNotMatch(await page.innerText("tbody"), /Node down/);
+  await visit("jobs");
+  await see("[role=alert]", `Unreachable nodes: ${await ask("dead-node")}`);
+  await see("td a", "tombstone-expiry");
   await visit("overview");
   await ask("stop-s3");
   await find("[data-code=bucket_unreachable] summary", "Details").press("Enter");

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import test from "node:test";
 import { availability } from "../src/availability";
+import { groupJobs, oldest, sortJobs } from "../src/background";
 import { runBatch } from "../src/batch";
 import {
   choices,
@@ -15,7 +16,7 @@ import {
 } from "../src/fleet";
 import { connection } from "../src/paths";
 import { hostOf, joinCommands } from "../src/shell";
-import type { Overview, Standby, VolumeSummary } from "../src/types";
+import type { Job, Overview, Standby, VolumeSummary } from "../src/types";
 
 const fleet = {
   member: true,
@@ -185,4 +186,34 @@ test("a host is green only with every path", () => {
   });
   assert.equal(status("up", "node down").tone, "info");
   assert.equal(status("missing", "missing").title, "Not connected");
+});
+
+test("jobs are listed worst first, and grouped unless few of them fail", () => {
+  const jobs = (name: string, state: Job["state"], n: number) =>
+    Array.from({ length: n }, (_, i): Job => ({
+      name,
+      state,
+      purpose: "",
+      node: "n0",
+      volume_uuid: `v${i}`,
+    }));
+  const all = [
+    jobs("collect", "idle", 150),
+    jobs("upload", "waiting", 6),
+    jobs("collect", "running", 50),
+    jobs("collect", "retrying", 1),
+    jobs("scrub", "failing", 2),
+  ].flat();
+  assert.deepEqual(
+    groupJobs(sortJobs(all)).map((group) => `${group.length} ${group[0].name} ${group[0].state}`),
+    ["1 scrub failing", "1 scrub failing", "1 collect retrying", "6 upload waiting", "200 collect idle"],
+  );
+  const times = [undefined, "2026-01-01T00:00:00.5Z", "2026-01-01T00:00:00Z"];
+  assert.equal(
+    oldest(
+      times.map((last_success) => ({ last_success }) as Job),
+      "last_success",
+    ),
+    times[2],
+  );
 });

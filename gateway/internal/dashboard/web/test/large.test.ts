@@ -110,13 +110,13 @@ async function surviveFaults() {
   await see(".tile", `Volumes online${all} of ${all}`);
   await visit("volumes");
   await see("td", "Online, 2 of 3 copies");
-  await tour("node-down", "overview", "nodes", "volumes", "volumes/vm-001", "hosts", "events");
+  await tour("node-down", "overview", "nodes", "volumes", "volumes/vm-001", "hosts", "jobs", "events");
   await visit("overview");
   await ask("stop-s3");
   await see("[data-code=bucket_unreachable]");
   await see(".tile", "BucketUnreachable");
   assert((await page.locator(".problem").count()) < 8, "one cause is one problem");
-  await tour("outage", "overview", "volumes/vm-001", "volumes");
+  await tour("outage", "overview", "jobs", "volumes/vm-001", "volumes");
   await visit("overview");
   await find("[data-code=node_down] button", "Silence").press("Enter");
   await fill({ Reason: "Replacing the power supply" });

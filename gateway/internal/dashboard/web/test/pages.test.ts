@@ -1,9 +1,12 @@
-// Pages with replies that a healthy gateway does not give, for TestDashboardPages.
+// The jobs, the runbook and a failing page, partly with mocked replies, for TestDashboardPages.
 import assert from "node:assert/strict";
+import type { Job } from "../src/types";
 import {
   ask,
   expectErrors,
+  fill,
   find,
+  gone,
   inspect,
   markup,
   page,
@@ -81,4 +84,63 @@ async function pageFailsToRender() {
   takeLoggedErrors(/^TypeError: Cannot read properties of undefined/);
 }
 
-await run([logIn, pageFailsToRender, runbook, runbookWithHTML, runbookUnavailable]);
+async function jobs() {
+  await find("nav a", "Jobs").press("Enter");
+  await see("h2", /^Healthy: \d+ job/);
+  await inspect("jobs");
+}
+
+/** Twelve jobs for each of 200 volumes on three nodes. */
+const manyJobs = Array.from({ length: 2400 }, (_, i): Job => ({
+  name: `task-${i % 12}`,
+  purpose: "checks the volume's objects in the bucket",
+  node: `node-${Math.floor(i / 12) % 3}`,
+  volume: `vm${Math.floor(i / 12)}`,
+  volume_uuid: String(Math.floor(i / 12)),
+  state: "idle",
+  period_seconds: 3600,
+  last_success: "2026-03-04T05:06:07Z",
+}));
+
+async function cards(...titles: [string, ...string[]]) {
+  await see("h2", titles[0]);
+  await gone(`.card:nth-of-type(${titles.length + 1})`);
+  assert.deepEqual(await page.locator("h2").allTextContents(), titles);
+}
+
+async function jobsOfALargeSite() {
+  const failing: Job = {
+    name: "tombstone-expiry",
+    purpose: "deletes the tombstones that purges have left in the buckets",
+    node: "node-1",
+    bucket: "s3://isergate-production/site?endpoint=https%3A%2F%2Fs3.example.com",
+    state: "failing",
+    last_success: "2026-03-04T05:00:00Z",
+    failing_since: "2026-03-04T06:00:00Z",
+    error: `delete volumes/0f8fad5b-d9cb-469f-a165-70867728950e/log/0000000000000001: access denied ${markup}`,
+  };
+  const json = { items: [...manyJobs, failing], unreachable: [{ node: "node-3", error: "timeout" }] };
+  await page.route("**/v1/jobs", (route) => route.fulfill({ json }));
+  await page.reload();
+  await cards("Failing or waiting: 1 job", "Healthy: 2,400 jobs");
+  await see("[role=alert]", "This list is incomplete");
+  await see("tbody tr:first-child", /tombstone-expiry.*https:\/\/s3.*node-1FailingOn demandMar.*Mar/);
+  await see("tbody tr:first-child", markup);
+  await see("tbody tr:last-child", /task-11.*200 volumes3 nodesIdle60 min/);
+  assert.equal(await page.locator("tbody tr").count(), 13);
+  await inspect("jobs-large");
+
+  await find("td a", "task-7").press("Enter");
+  await see(".pager", "1–50 of 200");
+  await inspect("jobs-of-one-name");
+  await fill({ Filter: "VM199" });
+  await cards("Healthy: 1 job");
+  await find("a", "All jobs").press("Enter");
+  await cards("Healthy: 12 jobs");
+  await see("td a", "vm199");
+  await fill({ Filter: "failing" });
+  await cards("Failing or waiting: 1 job");
+  await page.unroute("**/v1/jobs");
+}
+
+await run([logIn, jobs, jobsOfALargeSite, pageFailsToRender, runbook, runbookWithHTML, runbookUnavailable]);
