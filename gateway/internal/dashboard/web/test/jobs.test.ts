@@ -138,8 +138,8 @@ async function serveHost() {
   await start();
   await see("dialog [role=alert]", "data is attached to app1");
   const script = await find("dialog pre", "iscsiadm").innerText();
-  const login = [/^target=/, /auth\.username /, /auth\.password /].map(
-    (key) => script.match(new RegExp(`${key.source}'?([^'\\n]+)`, "m"))?.[1] ?? assert.fail(script),
+  const login = [/for target in /, /auth\.username /, /auth\.password /].map(
+    (key) => script.match(new RegExp(`${key.source}'?([^';\\n]+)`, "m"))?.[1] ?? assert.fail(script),
   );
   const disks = () => ask(`disks ${initiator} ${login.join(" ")}`);
   assert.equal(await disks(), "1");
@@ -165,11 +165,11 @@ async function serveHost() {
   await press("Attach");
   await choose("Host", "app2");
   await start();
-  await see("dialog pre", /await '?logs/);
+  await see("dialog pre", /"\$1" .* '?logs/);
   await close();
   assert.equal(await disks(), "2");
   await pressIn("Hosts", "Connect");
-  await see("dialog pre", /await '?logs/);
+  await see("dialog pre", /"\$1" .* '?logs/);
   await close();
   await actOn("app2", "Detach", { "Type logs to confirm": "logs" });
   await see(".empty", "Not attached");
