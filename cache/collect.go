@@ -164,7 +164,7 @@ func (v *Volume) BucketUsage() BucketUsage {
 }
 
 // CollectionWorks reports whether a cycle of this ownership term has shown that garbage can be
-// deleted, and none has failed since. It does no I/O.
+// deleted, and the latest one has not failed. It does no I/O.
 func (v *Volume) CollectionWorks() bool { return v.gc.Works() }
 
 // forBucket returns the options of a collector in bucket b.

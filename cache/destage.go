@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -107,7 +108,7 @@ func (v *Volume) run(ctx context.Context) {
 // begin once asked has succeeded; see askBucket.
 func (v *Volume) own(ctx context.Context, asked func() error) {
 	ctx = meter.WithJob(ctx, meter.Upload) // unless a job names another
-	term := v.e.jobs.Begin(ctx)
+	term := v.e.opt.Jobs.Begin(ctx, jobs.Subject{Volume: v.id.String()})
 	v.home.Schedule(term)
 	v.integrity.Schedule(term)
 	v.gc.Schedule(term)

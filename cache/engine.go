@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/hostshare"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -48,7 +50,7 @@ type Engine struct {
 
 	// What the volumes' parts share.
 	node       work.Node
-	jobs       *work.Scheduler
+	term       *jobs.Term // ends with ctx
 	home       home.Options
 	tier       *tier.Node
 	destage    *destage.Node
@@ -92,6 +94,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	if err := opt.Validate(); err != nil {
 		return nil, err
 	}
+	opt.Jobs = cmp.Or(opt.Jobs, &jobs.Scheduler{Logger: opt.Logger})
 	e := &Engine{
 		opt: opt, log: opt.Logger,
 		volumes:   map[uuid.UUID]*Volume{},
@@ -123,6 +126,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	}
 	e.space = newSpace(e)
 	e.ctx, e.cancel = context.WithCancel(context.Background())
+	e.term = opt.Jobs.Begin(e.ctx, jobs.Subject{})
 	ok := false
 	defer func() {
 		if !ok {
@@ -185,7 +189,8 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		sources[i] = &destage.JournalSource{Journal: e.journal}
 	}
 	e.destage = destage.NewNode(destage.Options{MaxObjectAge: opt.MaxObjectAge, Parallel: opt.DestageParallel, MaxParallel: opt.DestageParallelMax}, sources...)
-	e.jobs = work.NewScheduler(e.ctx)
+	e.node.Files.Schedule(e.term, opt.FS)
+	e.space.schedule(e.term)
 	go e.space.run(e.ctx)
 	ok = true
 	return e, nil
@@ -314,6 +319,8 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 
 	v.outlet = e.outletOf(cfg.Bucket.URL())
 	v.env = work.Env{Node: &e.node, ID: v.id, Ctx: v.ctx, Log: v.log, Event: v.event, Replicated: v.replicated, Size: &v.size, Down: &v.down}
+	v.env.Jobs = e.term.For(jobs.Subject{Volume: v.id.String()})
+	context.AfterFunc(v.ctx, v.env.Jobs.End)
 	v.home = home.New(&v.env, homeHost{v}, &e.home, v.outlet.link, cfg.Bucket, volumelog.NewKeys(cfg.ID, e.opt.MasterKeys, cfg.Encrypt))
 	v.home.Describe(cfg.Name, cfg.BlockSize)
 	v.tier = tier.New(&v.env, tierHost{v}, v.home, e.tier, v.outlet.fetcher)
@@ -416,6 +423,7 @@ func (e *Engine) Close(ctx context.Context) error {
 // release closes what is open.
 func (e *Engine) release() error {
 	e.cancel()
+	e.term.End()
 	var errs []error
 	if e.home.Layers != nil {
 		e.home.Layers.Close()

@@ -18,7 +18,7 @@ var (
 	ErrBudget = errors.New("cache: dirty budget exhausted")
 	// ErrUnmet: the level due was not reached in time, under on-unmet=error. The write
 	// may take effect later.
-	ErrUnmet = errors.New("cache: persistence level not reached")
+	ErrUnmet = work.ErrUnmet
 	// ErrLostWrites: acknowledged writes were lost, and this is the first flush since.
 	// It is reported once for each loss.
 	ErrLostWrites = errors.New("cache: acknowledged writes were lost")

@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -76,6 +77,9 @@ type Options struct {
 	OnServing func(uuid.UUID)
 	// OnUploadWanted is called when a replica needs its owner to upload, to free the journal. Likewise.
 	OnUploadWanted func(uuid.UUID)
+
+	// Jobs is the gateway's scheduler, which lists the engine's background work. Other programs leave it nil.
+	Jobs *jobs.Scheduler
 
 	Events     func(Event)           // called without locks held, by several goroutines at once; must not block; default: none
 	Registerer prometheus.Registerer // default: none

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -58,7 +59,7 @@ type snapshots struct {
 	meter    home.TableMeter             // guarded by editing
 	readOnly bool                        // the volume belongs to a SnapshotReader
 
-	anchoring work.Task
+	anchoring jobs.Task
 	anchors   *anchorJob // belongs to anchoring
 
 	holdMu sync.Mutex // orders changes of hold; taken before Volume.mu

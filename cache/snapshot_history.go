@@ -9,8 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/internal/integrity"
-	"github.com/isergate/isergate/cache/internal/work"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -152,9 +151,10 @@ func (v *Volume) updateAnchors(ctx context.Context) error {
 }
 
 // scheduleAnchors adds the job that maintains the history.
-func (v *Volume) scheduleAnchors(term *work.Term) {
-	v.snaps.anchors = &anchorJob{v: v, since: time.Now(), changes: -1, retry: backoff.New(time.Second, time.Minute)}
-	term.Add(&v.snaps.anchoring, v.snaps.anchors)
+func (v *Volume) scheduleAnchors(term *jobs.Term) {
+	j := &anchorJob{v: v, since: time.Now(), changes: -1}
+	v.snaps.anchors = j
+	term.Add(&v.snaps.anchoring, jobs.Job{Name: "history-anchors", Next: j.Next, Run: func(ctx context.Context) error { return v.env.Outcome(j.update(ctx)) }})
 }
 
 // anchorJob takes and expires anchors during one ownership term.
@@ -167,37 +167,19 @@ type anchorJob struct {
 	since   time.Time
 	changes int64 // see changed; -1 before the term's first anchor
 	due     bool  // the log since the last anchor cannot be replayed
-
-	notBefore time.Time
-	retry     backoff.Backoff
 }
 
-// Next implements work.Job.
+// Next implements jobs.Job.Next.
 func (j *anchorJob) Next(now time.Time) time.Time {
 	if j.v.over() != nil {
 		return time.Time{}
 	} else if j.v.serving() != nil {
 		return now.Add(time.Second)
-	} else if now.Before(j.notBefore) {
-		return j.notBefore
 	}
 	if e, wait := j.next(now); e.Op != "" {
 		return now.Add(wait)
 	}
 	return time.Time{}
-}
-
-// Run implements work.Job.
-func (j *anchorJob) Run(ctx context.Context) {
-	err := j.update(ctx)
-	if err == nil {
-		j.retry.Reset()
-		return
-	}
-	j.notBefore = time.Now().Add(j.retry.Next())
-	if ctx.Err() == nil && j.v.serving() == nil {
-		j.v.log.Warn("cannot update the history's anchors; retrying", "err", err)
-	}
 }
 
 func (j *anchorJob) update(ctx context.Context) error {

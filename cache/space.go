@@ -12,7 +12,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/journal"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // Space keeps the journal usable: a segment is given back once all its records are at
@@ -24,7 +24,7 @@ type space struct {
 	fileDeleted atomic.Bool // see checkFiles
 
 	e    *Engine
-	kick chan struct{} // buffered
+	task jobs.Task     // of reclaim
 	done chan struct{} // closed when the loops have ended
 
 	spill    spiller
@@ -37,17 +37,12 @@ type space struct {
 
 func newSpace(e *Engine) *space {
 	return &space{
-		e: e, kick: make(chan struct{}, 1), done: make(chan struct{}),
+		e: e, done: make(chan struct{}),
 		spill: spiller{e: e, announced: map[uuid.UUID]bool{}},
 	}
 }
 
-func (s *space) wake() {
-	select {
-	case s.kick <- struct{}{}:
-	default:
-	}
-}
+func (s *space) wake() { s.task.Retry() }
 
 // told notes how a reclaim went, and announces what has changed.
 func (s *space) told(err error) {
@@ -76,12 +71,33 @@ func (s *space) why() string {
 	return s.trouble
 }
 
-// A reclaim that failed is tried again after these times, twice as long each time: what was in its way may be gone, and with a full journal
-// nothing else happens that would call for it.
-const (
-	reclaimFirst = 500 * time.Millisecond
-	reclaimMost  = 10 * time.Second
-)
+// reclaimMost is the longest pause while a segment is held or cannot be released. With a full journal,
+// nothing else would wake the job.
+const reclaimMost = 10 * time.Second
+
+// schedule adds the job that releases segments.
+func (s *space) schedule(term *jobs.Term) {
+	var again time.Time
+	next := func(time.Time) time.Time { return again }
+	term.Add(&s.task, jobs.Job{Name: "journal-reclaim", Retry: spillAfter, MaxRetry: reclaimMost, Next: next, Run: func(ctx context.Context) error {
+		err := s.e.reclaimHeld(ctx)
+		switch again = time.Now(); {
+		case ctx.Err() != nil:
+			return err
+		case err == nil:
+			again = time.Time{}
+		case errors.Is(err, errHeld):
+			again, err = again.Add(reclaimMost), nil
+		case errors.Is(err, errSpillSoon), errors.Is(err, errSaveLater):
+			again, err = again.Add(spillAfter/4), nil
+		}
+		// A volume that holds the journal, a full disk and a failed journal have their own problems.
+		if s.told(err); errors.As(err, new(*heldError)) || errors.Is(err, homemap.ErrNoSpace) || s.e.journal.Err() != nil {
+			return jobs.Wait(err)
+		}
+		return err
+	}})
+}
 
 // checkFiles refuses new writes once a file of the journal is deleted. Failing the journal would also
 // stop the uploads, which are the only way to save its dirty data.
@@ -109,6 +125,7 @@ const growEvery = time.Minute
 
 func (s *space) run(ctx context.Context) {
 	defer close(s.done)
+	defer s.e.term.End()
 	var forecasts sync.WaitGroup
 	defer forecasts.Wait()
 	forecasts.Go(func() { s.e.forecasts(ctx) })
@@ -116,30 +133,6 @@ func (s *space) run(ctx context.Context) {
 	defer grow.Stop()
 	contracts := time.NewTicker(max(s.e.opt.UnmetAfter/2, time.Millisecond))
 	defer contracts.Stop()
-	again, retry := time.NewTimer(time.Hour), backoff.New(reclaimFirst, reclaimMost)
-	again.Stop()
-	reclaim := func() {
-		err := s.e.reclaimHeld(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if errors.Is(err, errHeld) {
-			s.told(nil)
-			again.Reset(reclaimMost) // it is known later, and nobody says so
-			return
-		}
-		if errors.Is(err, errSpillSoon) || errors.Is(err, errSaveLater) {
-			s.told(nil)
-			again.Reset(spillAfter / 4)
-			return
-		}
-		s.told(err)
-		if err == nil {
-			retry.Reset()
-			return
-		}
-		again.Reset(retry.Next())
-	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -154,10 +147,6 @@ func (s *space) run(ctx context.Context) {
 			if s.e.journal.SpillBytes() > 0 {
 				s.wake() // lagging volumes add dirty data without waking anybody
 			}
-		case <-s.kick:
-			reclaim()
-		case <-again.C:
-			reclaim()
 		}
 	}
 }

@@ -36,7 +36,7 @@ func (n *Node) engineOptions() cache.Options {
 		FormatLevel: int(n.catalog.State().Level), MasterKeys: &n.keys, Scrub: scrubOptions(n.cfg.Scrub),
 		Collection:     cache.CollectionOptions{Manual: n.cfg.GC.Manual, Grace: n.cfg.GC.Grace, Retention: n.retention, Prices: n.collectionPrices, Reserve: n.buckets.GrowReserve},
 		OnUploadWanted: n.wantUpload, Mirrors: copies,
-		Events: n.onEvent, Registerer: n.registry, Logger: n.log,
+		Jobs: n.jobs, Events: n.onEvent, Registerer: n.registry, Logger: n.log,
 	}
 	if n.cfg.Cluster.Witness {
 		o.ReadCacheBytes = -1

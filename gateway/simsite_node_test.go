@@ -42,9 +42,10 @@ type simNode struct {
 	disk *vfs.Mem
 	maps *homemap.Mem
 
-	syncDelay      atomic.Int64 // nanoseconds that a sync takes on the journal's disk
-	everySyncDelay atomic.Int64 // likewise for every sync of any file: see slowDown
-	diskFull       atomic.Bool  // see failIfFull
+	syncDelay      atomic.Int64           // nanoseconds that a sync takes on the journal's disk
+	everySyncDelay atomic.Int64           // likewise for every sync of any file: see slowDown
+	diskFull       atomic.Bool            // see failIfFull
+	brokenFiles    atomic.Pointer[string] // see failIfBroken
 	// bucketFault, if set, is called before each request of this node, which fails with its error.
 	bucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
@@ -249,7 +250,8 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	m := machine{
 		engine: func(o *cache.Options) {
 			o.PrivateMapExtents = n.site.w.privateExtents
-			o.FS, o.HomeStore = vfs.Faulty(vfs.Faulty(n.disk, n.delaySync), n.failIfFull), n.maps
+			o.FS, o.HomeStore = vfs.Faulty(vfs.Faulty(vfs.Faulty(n.disk, n.delaySync), n.failIfFull), n.failIfBroken), n.maps
+			n.maps.Fault = func(string, bool) error { return n.failIfBroken(vfs.OpWrite, "/maps/", 0, 0) }
 		},
 		openBucket: p.openBucket, listenAPI: p.listenAPI, sharesProcess: true,
 	}

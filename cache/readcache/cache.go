@@ -73,6 +73,8 @@ type Options struct {
 	// OnMediaFailure is called once, from a goroutine of the cache, when the local media
 	// failed and is not used any more. It may be nil.
 	OnMediaFailure func(error)
+	// OnFull is called when a write to the disk has found no space. It must not block, and may be nil.
+	OnFull func(error)
 	// OnTruncation is called, from a goroutine of the cache, when the Disk finds that its file has been
 	// truncated. The Disk stays in use. It may be nil.
 	OnTruncation func(error)

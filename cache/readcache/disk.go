@@ -189,6 +189,9 @@ func (d *Disk) fail(err error) {
 	if vfs.IsFull(err) {
 		d.resumeAt.Store(new(time.Now().Add(fullPause)))
 		d.warnings.Do(func() { d.c.o.Logger.Warn("read cache pauses: its file system is full", "path", d.path, "err", err) })
+		if d.c.o.OnFull != nil {
+			d.c.o.OnFull(err)
+		}
 		return
 	}
 	d.mu.Lock()

@@ -44,6 +44,20 @@ var Kinds = map[Name]Kind{
 	"tombstone-expiry":  {Purpose: "deletes the tombstones that purges have left in the buckets", Long: true},
 
 	// The engine's work on a volume.
+	"cache-files":      {Purpose: "checks that the engine's caches and lists can be written", Local: true},
+	"checkpoint":       {Purpose: "stores a volume's map in its bucket", Long: true},
+	"collection":       {Purpose: "deletes and compacts a volume's garbage", Problem: "collection_failing", Grace: NoGrace, Long: true},
+	"damage-recheck":   {Purpose: "checks and repairs a volume's known damage", Long: true},
+	"damage-survey":    {Purpose: "looks for more lost objects after a loss", Long: true},
+	"defragmentation":  {Purpose: "rewrites a volume's scattered data in order", Long: true},
+	"gap-bridging":     {Purpose: "stores a checkpoint after a gap in a volume's log", Long: true},
+	"history-anchors":  {Purpose: "takes and expires the anchors of a volume's history"},
+	"journal-reclaim":  {Purpose: "saves the volumes' maps and frees journal space", Local: true},
+	"map-upkeep":       {Purpose: "keeps this node's copy of a large map complete", Long: true},
+	"object-merge":     {Purpose: "merges a volume's small uploads", Long: true},
+	"scrub":            {Purpose: "checks a volume's objects for damage", Long: true},
+	"working-set-load": {Purpose: "loads a volume's working set into the read cache", Long: true},
+	"working-set-save": {Purpose: "stores a volume's working set in its bucket"},
 
 	// The gateway's work on volumes and snapshots.
 	"attachment-save": {Purpose: "records which disk each initiator expects at a reused LUN"},

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 // backlogFraction is the part of the live bytes that a busy cycle relocates if it lags.
@@ -30,34 +32,25 @@ func (y *cycle) affordable(in *inventory, victims []candidate) []candidate {
 	return victims[:n]
 }
 
-// vacancyJob logs vacancies behind a backlog of uploads while the volume needs relocations. See
-// destage/vacancy.go.
-type vacancyJob struct {
-	c         *Collector
-	notBefore time.Time
-}
-
-func (j *vacancyJob) due() int {
-	c := j.c
+func (c *Collector) vacanciesDue() int {
 	if c.relocating.Load() == 0 && !c.compacting.Load() || c.destage.Failing() || c.env.Serving() != nil {
 		return 0
 	}
 	return min(c.destage.VacanciesDue(), c.slots.relocations.width)
 }
 
-// Next implements work.Job.
-func (j *vacancyJob) Next(time.Time) time.Time {
-	if j.due() == 0 {
+func (c *Collector) nextVacancy(now time.Time) time.Time {
+	if c.vacanciesDue() == 0 {
 		return time.Time{}
 	}
-	return j.notBefore
+	return now
 }
 
-// Run implements work.Job.
-func (j *vacancyJob) Run(ctx context.Context) {
-	c := j.c
-	err := c.cycles.Do(ctx, func(ctx context.Context) error {
-		for range j.due() {
+// logVacancies logs vacancies behind a backlog of uploads while the volume needs relocations. See
+// destage/vacancy.go. Relocations log notes of their own meanwhile, and report the cause of a failure.
+func (c *Collector) logVacancies(ctx context.Context) error {
+	return jobs.Wait(c.cycles.Do(ctx, func(ctx context.Context) error {
+		for range c.vacanciesDue() {
 			lsn, err := c.host.LogRelocation(ctx, nil)
 			if err != nil {
 				return err
@@ -65,8 +58,5 @@ func (j *vacancyJob) Run(ctx context.Context) {
 			c.destage.Urge(lsn)
 		}
 		return nil
-	})
-	if err != nil { // relocations log notes of their own meanwhile, and report the cause
-		j.notBefore = time.Now().Add(time.Second)
-	}
+	}))
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -151,29 +151,27 @@ type Collector struct {
 	slots     Slots
 	opt       Options
 
-	task     work.Task // runs one cycle or request at a time
-	copying  work.Task // runs one flatten or repair at a time
+	task     jobs.Task // runs one cycle or request at a time
+	copying  jobs.Task // runs one flatten or repair at a time
 	current  *job      // belongs to the task
 	rescuer  rescuer
 	throttle throttle
 
-	merging work.Task // of merger
+	merging jobs.Task // of merger
 	merger  mergeJob
 
-	vacating   work.Task    // of vacancyJob
+	vacating   jobs.Task    // of logVacancies
 	relocating atomic.Int32 // running relocators
 	compacting atomic.Bool  // the last cycle was a busy one, and had victims
 
-	defragmenting work.Task                 // runs one defragmentation at a time
+	defragmenting jobs.Task                 // runs one defragmentation at a time
 	defragmented  atomic.Int64              // bytes
 	lastFull      atomic.Pointer[time.Time] // of the last rescue
 
 	sweeps   atomic.Int64 // calls of Sweep
 	measured atomic.Pointer[measurement]
-	failure  atomic.Pointer[error] // of the last cycle
-	works    atomic.Bool           // see Works
-	archived sync.Map              // volumelog.Position to the time.Time at which a relocation found it archived
-	cloning  sync.Map              // UUIDs of the clones that are being created
+	archived sync.Map // volumelog.Position to the time.Time at which a relocation found it archived
+	cloning  sync.Map // UUIDs of the clones that are being created
 
 	cycles  work.Pausable
 	holding sync.Mutex // guards holds
@@ -187,24 +185,32 @@ func New(env *work.Env, host Host, p Parts, slots Slots, opt Options) *Collector
 	return c
 }
 
-// Schedule adds the job that runs cycles as they fall due. The caller calls Reset after the term.
-func (c *Collector) Schedule(term *work.Term) {
-	now := time.Now()
-	c.current = &job{c: c, unsettled: true, changed: now, settled: now, retry: backoff.New(c.opt.Idle, time.Hour)}
-	c.current.churn = c.home.Counters.Churn.Load() // earlier terms do not count for the write rate
-	c.destage.Shortage.OnFull(c.task.Wake)         // the job of a settled volume has no timer
-	term.Add(&c.task, c.current)
-	term.Add(&c.copying, work.NoJob{})
-	term.Add(&c.defragmenting, &defragmentJob{c: c, churn: c.home.Counters.Churn.Load()})
-	term.Add(&c.merging, &c.merger)
-	term.Add(&c.vacating, &vacancyJob{c: c, notBefore: now})
+// Schedule adds the collector's jobs. The caller calls Reset after the term.
+func (c *Collector) Schedule(term *jobs.Term) {
+	now, churn := time.Now(), c.home.Counters.Churn.Load() // earlier terms do not count for the write rate
+	c.current = &job{c: c, unsettled: true, changed: now, settled: now, churn: churn}
+	c.destage.Shortage.OnFull(c.task.Wake) // the job of a settled volume has no timer
+	defragmenter := &defragmentJob{c: c, churn: churn}
+	// Retries may download data again, so their delays grow to an hour.
+	term.Add(&c.task, jobs.Job{Name: "collection", Retry: c.opt.Idle, MaxRetry: time.Hour, Next: c.current.Next, Run: c.current.Run, Changed: c.announce})
+	term.Add(&c.defragmenting, jobs.Job{Name: "defragmentation", Retry: quietTime, MaxRetry: time.Hour, Next: defragmenter.Next, Run: defragmenter.Run})
+	term.Add(&c.merging, jobs.Job{Name: "object-merge", Retry: time.Minute, MaxRetry: time.Hour, Next: c.merger.Next, Run: c.merger.Run})
+	term.Add(&c.vacating, jobs.Job{MaxRetry: time.Second, Next: c.nextVacancy, Run: c.logVacancies})
+	term.Add(&c.copying, jobs.Job{}) // it is never due, and only serves requests
+}
+
+// announce raises the events of a lasting failure and of its end.
+func (c *Collector) announce(err error) {
+	if err != nil {
+		c.env.Event("warning", "collection_failing", "garbage collection failed and will be retried: "+err.Error())
+	} else {
+		c.env.Event("info", "collection_works", "garbage collection resumed")
+	}
 }
 
 // Reset forgets the measurements of a term that has ended.
 func (c *Collector) Reset() {
 	c.measured.Store(nil)
-	c.failure.Store(nil)
-	c.works.Store(false)
 	c.throttle.release()
 	c.merger.forget()
 }
@@ -231,8 +237,8 @@ func (c *Collector) Usage() (u Usage) {
 	}
 	if err := c.collectable(); err != nil {
 		u.Waiting = err.Error()
-	} else if err := c.failure.Load(); err != nil {
-		u.Waiting = (*err).Error()
+	} else if err := c.task.Status().Err; err != nil {
+		u.Waiting = err.Error()
 	} else if c.throttle.slowing() {
 		u.Waiting = "writes outrun collection, and are slowed to bound the garbage"
 	}
@@ -240,7 +246,10 @@ func (c *Collector) Usage() (u Usage) {
 }
 
 // Works is cache.Volume.CollectionWorks.
-func (c *Collector) Works() bool { return c.works.Load() }
+func (c *Collector) Works() bool {
+	s := c.task.Status()
+	return !s.Succeeded.IsZero() && s.Err == nil
+}
 
 // Defragmented returns the bytes that were defragmented since the volume was opened.
 func (c *Collector) Defragmented() int64 { return c.defragmented.Load() }
@@ -268,7 +277,7 @@ func (c *Collector) besideCycles(ctx context.Context, f func(context.Context) er
 	return c.inTask(ctx, &c.copying, f)
 }
 
-func (c *Collector) inTask(ctx context.Context, task *work.Task, f func(context.Context) error) error {
+func (c *Collector) inTask(ctx context.Context, task *jobs.Task, f func(context.Context) error) error {
 	if err := c.env.Serving(); err != nil {
 		return err
 	}
@@ -302,7 +311,7 @@ func (c *Collector) Collect(ctx context.Context, o Request) (Report, error) {
 		} else {
 			if err = c.defragmentAll(ctx, y); err == nil {
 				y.kind = cycleFull
-				err = c.betweenCycles(ctx, func(ctx context.Context) error { return c.current.runCycle(ctx, y) })
+				err = c.betweenCycles(ctx, func(ctx context.Context) error { return c.current.runRequested(ctx, y) })
 			}
 			again = errors.Is(err, objectstore.ErrFull)
 		}

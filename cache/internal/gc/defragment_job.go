@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/gather"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -48,7 +49,7 @@ func (j *defragmentJob) earned(written int64) int64 {
 	return written / 2
 }
 
-// Next implements work.Job.
+// Next implements jobs.Job.Next.
 func (j *defragmentJob) Next(now time.Time) time.Time {
 	c, m := j.c, j.c.measured.Load()
 	if c.opt.Manual || m == nil || c.env.Stopped() != nil {
@@ -56,35 +57,38 @@ func (j *defragmentJob) Next(now time.Time) time.Time {
 	}
 	churn, least := c.home.Counters.Churn.Load(), max(m.LiveBytes/roundFraction, c.env.MaxObjectBytes)
 	j.credit, j.churn = min(j.credit+j.earned(churn-j.churn), least+(1+presortPasses)*m.LiveBytes), churn
-	if j.due.IsZero() && j.credit >= least {
+	s := c.defragmenting.Status()
+	failing := s.Err != nil && !s.Waiting
+	if failing { // a small round shows whether the failure lasts
+		j.credit = max(j.credit, c.env.MaxObjectBytes)
+	}
+	if j.due.IsZero() && (j.credit >= least || failing) {
 		j.due, j.upTo, j.marked = now.Add(quietTime), c.home.At().LSN, churn
 	}
 	return j.due
 }
 
-// Run implements work.Job.
-func (j *defragmentJob) Run(ctx context.Context) {
+// Run implements jobs.Job.Run.
+func (j *defragmentJob) Run(ctx context.Context) error {
 	c := j.c
-	if j.due.IsZero() || time.Now().Before(j.due) {
-		return
-	}
 	j.due = time.Time{} // Next plans another round if credit is left
 	if !c.mayCopy() {
-		return
+		return jobs.ErrInconclusive
 	}
 	if !c.copiesAreCheap(ctx) {
 		j.credit = 0
-		return
+		return nil
 	}
 	if !c.slots.relocations.background.TryLock() {
 		j.due = time.Now().Add(c.opt.Idle)
-		return
+		return jobs.ErrInconclusive
 	}
 	defer c.slots.relocations.background.Unlock()
-	if err := c.destage.Shortage.Interrupt(ctx, j.round); err != nil && ctx.Err() == nil {
+	err := c.destage.Shortage.Interrupt(ctx, j.round)
+	if err != nil {
 		j.credit /= 2
-		c.env.Log.Info("defragmentation was interrupted", "err", err) // the causes have their own events
 	}
+	return c.env.Outcome(err)
 }
 
 // round gathers splinters, and then all fragments, until the credit is used up.

@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -127,7 +128,7 @@ func (c *Collector) bySize(batch []upload) [][]upload {
 	return kinds
 }
 
-// Next implements work.Job.
+// Next implements jobs.Job.Next.
 func (j *mergeJob) Next(time.Time) time.Time {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -135,11 +136,11 @@ func (j *mergeJob) Next(time.Time) time.Time {
 	return due
 }
 
-// Run implements work.Job. A merge that cannot run now is left to the cycles.
-func (j *mergeJob) Run(ctx context.Context) {
+// Run implements jobs.Job.Run. A merge that cannot run now is left to the cycles.
+func (j *mergeJob) Run(ctx context.Context) error {
 	c, batch := j.c, j.take()
 	if len(batch) == 0 || !c.mayCopy() || !c.copiesAreCheap(ctx) {
-		return
+		return jobs.ErrInconclusive
 	}
 	r := relocator{c: c, claim: claim{urgency: 1}, rest: compactionRest}
 	err := c.destage.Shortage.Interrupt(meter.WithJob(ctx, meter.Collect), func(ctx context.Context) error {
@@ -159,7 +160,10 @@ func (j *mergeJob) Run(ctx context.Context) {
 			})
 		})
 	})
-	if err != nil && ctx.Err() == nil {
-		c.env.Log.Info("a merge of small objects was interrupted", "err", err) // the causes have their own events
+	if err != nil { // for the retry
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.uploads = append(batch, j.uploads...)
 	}
+	return c.env.Outcome(err)
 }

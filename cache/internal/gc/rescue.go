@@ -59,8 +59,8 @@ func (j *job) nextRescue(now time.Time) (cycleKind, time.Time) {
 	if c.destage.LastFreeing() > r.freeing || c.sweeps.Load() != r.sweeps {
 		at = now
 	}
-	if at.Before(j.notBefore) {
-		at = j.notBefore
+	if at.Before(j.rested) {
+		at = j.rested
 	}
 	if at.After(poll) {
 		return cycleNone, poll
@@ -75,7 +75,7 @@ func (c *Collector) collectWhileFull(ctx context.Context, y *cycle) error {
 	for {
 		var outcome error
 		err := c.integrity.InTask(ctx, &c.task, func(ctx context.Context) error {
-			outcome = c.current.runCycle(ctx, y)
+			outcome = c.current.runRequested(ctx, y)
 			return outcome
 		})
 		if outcome == destage.ErrRenewing { // otherwise err says why the volume has stopped, if it has

@@ -10,9 +10,9 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -52,30 +52,43 @@ type job struct {
 	nextDelete, nextMature time.Time // when a grace period or the minimum age ends; zero: never
 	nextThin               time.Time // when a snapshot gets old enough for thinning; zero: never
 	nextPayoff             time.Time // when a download begins to pay; zero: never
-	notBefore              time.Time
-	retry                  backoff.Backoff
-	failure                error // announced, and not over yet
+	rested                 time.Time // the end of the pause after a cycle
 }
 
-// Next implements work.Job.
+// Next implements jobs.Job.Next.
 func (j *job) Next(now time.Time) time.Time {
-	_, at := j.next(now)
-	if j.reserveWanted() > 0 {
+	switch _, at := j.next(now); {
+	case j.reserveWanted() > 0:
 		return now
+	case at.IsZero() && j.c.task.Status().Err != nil: // only a cycle ends a failure, even a manual one
+		return now.Add(time.Hour)
+	default:
+		return at
 	}
-	return at
 }
 
-// Run implements work.Job.
-func (j *job) Run(ctx context.Context) {
+// Run implements jobs.Job.Run.
+func (j *job) Run(ctx context.Context) error {
 	if bytes := j.reserveWanted(); bytes > 0 {
 		j.reserved = bytes
 		j.c.opt.Reserve(meter.WithOnce(ctx), j.c.home.Bucket, bytes)
 	}
 	now := time.Now()
-	if kind, at := j.next(now); kind != cycleNone && !at.After(now) {
-		_ = j.runCycle(ctx, &cycle{kind: kind}) // it reports its failure
+	kind, at := j.next(now)
+	if kind == cycleNone || at.After(now) {
+		return jobs.ErrInconclusive
 	}
+	y := &cycle{kind: kind}
+	return j.outcome(ctx, y, j.runCycle(ctx, y))
+}
+
+// runRequested runs a cycle of Collect, which counts as a run of the job.
+func (j *job) runRequested(ctx context.Context, y *cycle) error {
+	err := j.runCycle(ctx, y)
+	if !y.DryRun && ctx.Err() == nil {
+		_ = j.c.task.Record(j.outcome(ctx, y, err)) // it returns its argument
+	}
+	return err
 }
 
 // dying is a dead object in its grace period. A new term starts the period again.
@@ -106,8 +119,8 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 		return cycleNone, now.Add(max(opt.Idle, time.Second))
 	}
 	soonest := now // of the cycles that are due, the first below wins
-	if now.Before(j.notBefore) {
-		soonest = j.notBefore
+	if now.Before(j.rested) {
+		soonest = j.rested
 	}
 	consider := func(k cycleKind, t time.Time) {
 		if !t.IsZero() && t.Before(soonest) {
@@ -133,9 +146,7 @@ func (j *job) next(now time.Time) (kind cycleKind, at time.Time) {
 	}
 	if allowed {
 		if churn >= max(listed/busyFraction, busyMinimum*opt.MinBytes) || churn > 0 && c.throttle.slowing() {
-			if c.failure.Load() == nil { // garbage would pile up in the pause between cycles
-				soonest = now
-			}
+			soonest = now // garbage would pile up in the pause between cycles
 			consider(cycleBusy, now)
 		}
 		consider(cycleIdle, earliest(earliest(j.nextMature, j.nextPayoff), earliest(j.nextThin, j.expiryCycle(now))))
@@ -168,14 +179,12 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 	}
 	now := time.Now()
 	if err != nil {
-		j.unsettled, j.notBefore = true, now.Add(j.retry.Next())
+		j.unsettled = true
 		c.throttle.release()
-		j.fail(ctx, err)
 		return err
 	}
-	j.retry.Reset()
 	c.defragmenting.Wake()
-	j.notBefore, j.blocked = now.Add(c.opt.Idle/10), blocked || c.collectable() != nil
+	j.rested, j.blocked = now.Add(c.opt.Idle/10), blocked || c.collectable() != nil
 	switch y.kind {
 	case cycleRescue:
 		j.unsettled = true
@@ -188,32 +197,29 @@ func (j *job) runCycle(ctx context.Context, y *cycle) error {
 		j.churnSurveyed, j.unsettled, j.sweeps, j.settled = churn, y.yielded, sweeps, now
 		j.expiry = expiry{collected: table}
 	}
-	// A cycle that only begins grace periods, as the first of a term does, proves nothing.
-	if !j.blocked && (j.failure != nil || y.report.DeletedObjects > 0 || j.nextDelete.IsZero()) {
-		c.works.Store(true)
-	}
-	c.failure.Store(nil)
-	if j.failure != nil {
-		j.failure = nil
-		c.env.Event("info", "collection_works", "garbage collection resumed")
-	}
 	return nil
 }
 
-// fail reports a failed cycle. Outages, damage and changes of ownership have their own events.
-func (j *job) fail(ctx context.Context, err error) {
+// outcome returns the job's result for a cycle that has returned err. Outages, damage and changes of
+// ownership have their own problems.
+func (j *job) outcome(ctx context.Context, y *cycle, err error) error {
 	c := j.c
 	switch {
+	case err == nil:
+		// A cycle that only measures or begins grace periods, as the first of a term does, proves nothing.
+		proves := y.report.DeletedObjects > 0 || j.nextDelete.IsZero() || c.task.Status().Lasting
+		if j.blocked || !proves {
+			return jobs.ErrInconclusive
+		}
+		return nil
 	case errors.Is(err, volumelog.ErrFenced):
 		err = cmp.Or(c.integrity.ConfirmOwner(ctx), err)
 	case errors.Is(err, volumelog.ErrDeleteRefused):
 		err = fmt.Errorf("%w; allow deletions, or set the bucket's minimum age to its lock period", err)
 	}
-	c.works.Store(false)
-	c.failure.Store(&err)
 	expected := work.Unreachable(err) || errors.Is(err, objectstore.ErrFull) || errors.Is(err, work.ErrStandby) || errors.Is(err, work.ErrBusy) || errors.Is(err, integrity.ErrDamaged)
-	if j.failure == nil && !expected && c.env.Serving() == nil {
-		j.failure = err
-		c.env.Event("warning", "collection_failing", "garbage collection failed and will be retried: "+err.Error())
+	if expected || err == destage.ErrRenewing || c.env.Serving() != nil {
+		return jobs.Wait(err)
 	}
+	return err
 }

@@ -81,7 +81,7 @@ func (y *cycle) sweepWindow(ctx context.Context, from volumelog.Position) (in *i
 				y.unsettled = true
 				c.home.DistrustLayers()
 			}
-			if errors.Is(cmp.Or(err, y.failure), volumelog.ErrDeleteRefused) {
+			if errors.Is(cmp.Or(err, c.task.Status().Err), volumelog.ErrDeleteRefused) {
 				in.usage.RetainedBytes += in.dead.bytes
 			}
 			if y.retention.KeepsDeleted {

@@ -54,7 +54,7 @@ func (l *load) add(in *inventory) {
 // limitWrites takes the result of a survey that began when Counters.Uploaded had the given value.
 func (y *cycle) limitWrites(l load, pinned, uploaded int64) {
 	c, t := y.c, &y.c.throttle
-	if c.opt.Manual || y.retention != (Retention{}) || y.kind == cycleRescue || c.collectable() != nil || c.failure.Load() != nil {
+	if c.opt.Manual || y.retention != (Retention{}) || y.kind == cycleRescue || c.collectable() != nil || c.task.Status().Err != nil {
 		t.release()
 		return
 	}

@@ -5,28 +5,32 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// upkeep is the state of the worker that moves a map to newer layers, fetches them and prunes the
-// pages. It runs on replicas and followers too, and only while it has work. Guarded by Home.mu.
+// upkeep is the state of the job that moves a map to newer layers, fetches them and prunes the pages.
+// It runs on replicas and followers too.
 type upkeep struct {
-	wake    work.Signal      // nil unless the worker runs
+	task  jobs.Task
+	added sync.Once
+
+	// Guarded by Home.mu.
 	offered *volumelog.Stack // the next base
 	look    bool             // the map may have grown large, or have a newer checkpoint
 
 	objects, extents int // to append until the next look
 }
 
-// lookSoonLocked counts an appended object, and reports whether the worker has to look. It needs mu.
+// lookSoonLocked counts an appended object, and reports whether the job has to look. It needs mu.
 func (h *Home) lookSoonLocked(extents int) bool {
 	u := &h.upkeep
 	if u.objects, u.extents = u.objects-1, u.extents-extents; u.objects > 0 && u.extents > 0 || !h.env.Format5() {
@@ -49,45 +53,33 @@ func (h *Home) offer(next *volumelog.Stack) {
 
 // Settled reports whether the node has the whole base, and no work on the map is pending.
 func (h *Home) Settled() bool {
+	base := h.retainBase()
+	defer base.Release()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.upkeep.wake == nil
+	u := &h.upkeep
+	return base.Local() && u.offered == nil && !u.look && !h.at.Overlay.Unpruned && u.task.Status().Started.IsZero()
 }
 
-// tend has the worker run once more.
+// tend has the job run once more. The first call adds it.
 func (h *Home) tend() {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.upkeep.wake != nil {
-		h.upkeep.wake.Raise()
-	} else if wake := make(work.Signal, 1); !h.released.Load() && h.opt.Layers.start(h, func() { h.keepUp(meter.WithJob(h.env.Ctx, meter.Upload), wake) }) {
-		h.upkeep.wake = wake
-	}
+	h.upkeep.added.Do(func() {
+		h.opt.Layers.remember(h)
+		h.env.Jobs.Add(&h.upkeep.task, jobs.Job{Name: "map-upkeep", Retry: work.RetryFirst, MaxRetry: 5 * time.Minute, Run: h.keepUp})
+	})
+	h.upkeep.task.Retry()
 }
 
-func (h *Home) keepUp(ctx context.Context, wake work.Signal) {
-	for retry, failed := backoff.New(work.RetryFirst, time.Minute), false; ctx.Err() == nil && h.env.Stopped() == nil; {
-		err := cmp.Or(h.advanceBase(ctx), h.prune(ctx), h.fillBase(ctx))
-		if errors.Is(err, homemap.ErrDamaged) {
-			_ = h.host.MapDamaged(err) // it stops the volume
-		}
-		h.mu.Lock()
-		if err == nil && len(wake) == 0 || h.released.Load() {
-			h.upkeep.wake = nil
-			h.mu.Unlock()
-			return
-		}
-		h.mu.Unlock()
-		if err != nil && !failed && ctx.Err() == nil && !errors.Is(err, work.ErrBusy) {
-			failed = true
-			h.env.Log.Warn("cannot update this node's copy of the volume's map; will retry", "err", err)
-		}
-		select {
-		case <-wake:
-		case <-time.After(retry.Next()):
-		case <-ctx.Done():
-		}
+func (h *Home) keepUp(context.Context) error {
+	if h.released.Load() || h.env.Stopped() != nil {
+		return nil
 	}
+	ctx := meter.WithJob(h.env.Ctx, meter.Upload)
+	err := cmp.Or(h.advanceBase(ctx), h.prune(ctx), h.fillBase(ctx))
+	if errors.Is(err, homemap.ErrDamaged) {
+		_ = h.host.MapDamaged(err) // it stops the volume
+	}
+	return h.env.Outcome(err)
 }
 
 // advanceBase moves to a newer base, if there is one. A map that does not depend on the bucket stays so.

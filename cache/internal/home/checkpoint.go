@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -62,14 +63,10 @@ func (h *Home) Tail() Tail {
 }
 
 // Schedule adds the job that writes checkpoints as they fall due.
-func (h *Home) Schedule(term *work.Term) {
-	term.OnRaise(&h.checkpoint, func(ctx context.Context) error {
-		err := h.QueueCheckpoint(ctx, h.checkpointDue)
-		if err != nil && ctx.Err() == nil {
-			h.env.Log.Warn("bucket checkpoint failed; the next checkpoint will cover it", "err", err)
-		}
-		return err
-	})
+func (h *Home) Schedule(term *jobs.Term) {
+	term.Add(&h.checkpoint, jobs.Job{Name: "checkpoint", MaxRetry: 5 * time.Minute, Run: func(ctx context.Context) error {
+		return h.env.Outcome(h.QueueCheckpoint(ctx, h.checkpointDue))
+	}})
 }
 
 // ConsiderCheckpoint starts a checkpoint in the background if one is due.

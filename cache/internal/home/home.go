@@ -16,6 +16,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -93,7 +94,7 @@ type Home struct {
 	warnedOfSize atomic.Bool
 
 	merging       work.Turnstile // held for a checkpoint and the merge before it
-	checkpoint    work.Trigger   // one may be due
+	checkpoint    jobs.Task      // one may be due
 	checkpointing work.Turnstile // held while a checkpoint or a snapshot is written to the bucket
 
 	apply   sync.Mutex          // orders changes of the map

@@ -20,14 +20,12 @@ import (
 // Layers is a node's copies of the layers under its maps. It keeps those of every saved map, whether
 // its volume is open or not. Safe for concurrent use.
 type Layers struct {
-	store   *volumelog.LayerStore
-	pages   homemap.Store
-	workers sync.WaitGroup
+	store *volumelog.LayerStore
+	pages homemap.Store
 
-	mu     sync.Mutex
-	saved  map[uuid.UUID]*volumelog.Stack
-	homes  map[*Home]bool // that may hold layers
-	closed bool
+	mu    sync.Mutex
+	saved map[uuid.UUID]*volumelog.Stack
+	homes map[*Home]bool // that may hold layers
 }
 
 // OpenLayers sets o.Layers, and wraps o.Store so that a dropped map gives up its layers. It removes the
@@ -88,15 +86,13 @@ func (l *Layers) setSaved(id uuid.UUID, base *volumelog.Stack) {
 	old.Release()
 }
 
-// start runs the worker of a home, and reports false if the node is closing.
-func (l *Layers) start(h *Home, worker func()) bool {
+// remember has Close release the layers of a home.
+func (l *Layers) remember(h *Home) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.closed {
+	if l.homes != nil && !h.released.Load() {
 		l.homes[h] = true
-		l.workers.Go(worker)
 	}
-	return !l.closed
 }
 
 // compactPages has the store give back the space of a map that has moved into layers.
@@ -113,14 +109,13 @@ func (l *Layers) forget(h *Home) {
 	delete(l.homes, h)
 }
 
-// Close waits for the background work of the volumes, which must have been cancelled, and closes the files.
+// Close closes the files. The jobs of the volumes must have ended.
 func (l *Layers) Close() {
 	l.store.Close()
 	l.mu.Lock()
 	saved, homes := l.saved, l.homes
-	l.saved, l.homes, l.closed = map[uuid.UUID]*volumelog.Stack{}, nil, true
+	l.saved, l.homes = map[uuid.UUID]*volumelog.Stack{}, nil
 	l.mu.Unlock()
-	l.workers.Wait()
 	for h := range homes {
 		h.releaseLayers()
 	}

@@ -36,19 +36,16 @@ func (c *Checker) AwaitBridge(ctx context.Context) error {
 func (c *Checker) runBridge(ctx context.Context) error {
 	err := c.bridgeGap(ctx)
 	if err != nil {
-		c.bridge.Raise()
-		if ctx.Err() == nil {
-			c.env.Log.Warn("cannot bridge a gap in the bucket's log; will retry", "err", err)
-		}
+		c.bridge.Raise() // the term may be ending
 	}
-	return err
+	return c.outcome(err)
 }
 
 // bridgeGap tells later owners of a gap, and bridges it if level object is needed. It has a job of
 // its own, because a verification can occupy that of rechecks for hours.
 func (c *Checker) bridgeGap(ctx context.Context) error {
 	if s := c.Damage(); !s.gap || s.Attach != "" {
-		return nil // a successful attach raises the trigger again
+		return nil // a successful attach raises the task again
 	}
 	recorded := c.recordDamage(ctx, nil)
 	if !c.needsObject.Load() && c.waiters.Load() == 0 {

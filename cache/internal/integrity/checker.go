@@ -16,12 +16,12 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/vfs"
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // ErrDamaged means that an object which the volume needs is known to be missing or corrupt.
-var ErrDamaged = errors.New("bucket damaged")
+var ErrDamaged = work.ErrBucketDamaged
 
 // Node is what the checkers of an engine share. Its fields must not change after the first New.
 type Node struct {
@@ -71,14 +71,14 @@ type Checker struct {
 	destage *destage.Destager
 	node    *Node
 
-	mu    sync.Mutex             // orders changes of state and of the file
-	state atomic.Pointer[Damage] // never nil; replaced, not modified
+	mu      sync.Mutex             // orders changes of state and of the file
+	unsaved bool                   // guarded by mu: the file is out of date
+	state   atomic.Pointer[Damage] // never nil; replaced, not modified
 
-	recheck   work.Task   // also runs verifications, one at a time
-	found     atomic.Bool // new damage since the last recheck
-	bridge    work.Trigger
-	scrub     work.Task
-	survey    work.Trigger
+	recheck   jobs.Task // also runs verifications, one at a time
+	bridge    jobs.Task
+	scrub     jobs.Task
+	survey    jobs.Task
 	continued atomic.Uint64 // an epoch; see probe
 	lostEpoch atomic.Uint64 // see probe
 	newDamage atomic.Bool   // since the last ProbeBucket
@@ -102,18 +102,26 @@ func New(env *work.Env, host Host, h *home.Home, d *destage.Destager, node *Node
 func (c *Checker) Damage() *Damage { return c.state.Load() }
 
 // Schedule adds the jobs that recheck damage, bridge gaps and scrub.
-func (c *Checker) Schedule(term *work.Term) {
-	term.Add(&c.recheck, &recheckJob{c: c, retry: backoff.New(recheckFirst, recheckMax)})
-	term.OnRaise(&c.bridge, c.runBridge)
-	term.OnRaise(&c.survey, c.runSurvey)
+func (c *Checker) Schedule(term *jobs.Term) {
+	term.Add(&c.recheck, c.recheckJob())
+	term.Add(&c.bridge, jobs.Job{Name: "gap-bridging", Retry: work.RetryFirst, Run: c.runBridge})
+	term.Add(&c.survey, jobs.Job{Name: "damage-survey", Retry: work.RetryFirst, Run: func(ctx context.Context) error { return c.outcome(c.runSurvey(ctx)) }})
 	if c.node.ScrubInterval > 0 {
 		term.Add(&c.scrub, c.newScrubJob(time.Now()))
 	}
 }
 
+// outcome is Env.Outcome that also attributes missing and corrupt objects to the known damage.
+func (c *Checker) outcome(err error) error {
+	if home.IsDamage(err) && c.Damage().summary != "" {
+		return jobs.Wait(err)
+	}
+	return c.env.Outcome(err)
+}
+
 // InTask is task.Do for work on the bucket. It fails if the volume is not served, or if damage has
 // stopped all uploads.
-func (c *Checker) InTask(ctx context.Context, task *work.Task, f func(context.Context) error) error {
+func (c *Checker) InTask(ctx context.Context, task *jobs.Task, f func(context.Context) error) error {
 	ready := func() error {
 		if s := c.Damage(); s.Attach != "" {
 			return s.Err()

@@ -135,10 +135,10 @@ func (c *Checker) update(change func(*Damage)) {
 	maps.Copy(s.Objects, old.Objects)
 	change(&s)
 	s.summarize()
-	if s.Attach != old.Attach || s.Log != old.Log || s.Surveys != old.Surveys || !maps.Equal(s.Objects, old.Objects) {
-		if err := c.node.save(c.env.ID, &s); err != nil {
-			c.env.Log.Warn("cannot save the list of damaged objects", "err", err)
-		}
+	if c.unsaved || s.Attach != old.Attach || s.Log != old.Log || s.Surveys != old.Surveys || !maps.Equal(s.Objects, old.Objects) {
+		err := c.node.save(c.env.ID, &s)
+		c.env.Files.Note(err)
+		c.unsaved = err != nil
 	}
 	c.state.Store(&s)
 	c.mu.Unlock()
@@ -151,8 +151,7 @@ func (c *Checker) update(change func(*Damage)) {
 		c.env.Event("info", "bucket_damage_cleared", "the damaged objects are repaired, no longer needed, or accepted as lost")
 	}
 	if s.count > old.count || s.summary != "" && (s.Log != old.Log || s.Attach != old.Attach || s.key != "" && old.key == "") {
-		c.found.Store(true)
-		c.recheck.Wake()
+		c.recheck.Retry()
 		c.bridge.Raise()
 	}
 	if old.gap && !s.gap {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/isergate/isergate/objectstore/backoff"
+	"github.com/isergate/isergate/internal/jobs"
 )
 
 const (
@@ -18,31 +18,25 @@ const (
 	recheckObjects = 16
 )
 
-// recheckJob rechecks new damage at once, and known damage at growing intervals.
-type recheckJob struct {
-	c     *Checker
-	retry backoff.Backoff
-	at    time.Time
-}
-
-func (j *recheckJob) Next(now time.Time) time.Time {
-	switch {
-	case j.c.found.Swap(false):
-		j.retry.Reset()
-		j.at = now
-	case j.c.Damage().summary == "":
-		j.at = time.Time{}
-	case j.at.IsZero():
-		j.at = now.Add(j.retry.Next())
+// recheckJob rechecks known damage. Damage that remains counts as an excused failure, so the retries
+// space out the rechecks.
+func (c *Checker) recheckJob() jobs.Job {
+	var due time.Time
+	next := func(now time.Time) time.Time {
+		if c.Damage().summary == "" {
+			due = time.Time{}
+		} else if due.IsZero() {
+			due = now.Add(recheckFirst)
+		}
+		return due
 	}
-	return j.at
-}
-
-func (j *recheckJob) Run(ctx context.Context) {
-	j.at = time.Time{}
-	if err := j.c.recheckDamage(ctx); err != nil && ctx.Err() == nil {
-		j.c.env.Log.Warn("cannot recheck bucket damage; will retry", "err", err)
-	}
+	return jobs.Job{Name: "damage-recheck", Retry: recheckFirst, MaxRetry: recheckMax, Next: next, Run: func(ctx context.Context) error {
+		due = time.Now()
+		if err := c.recheckDamage(ctx); err != nil || c.recheck.Status().Lasting { // only nil ends a lasting failure
+			return c.outcome(err)
+		}
+		return jobs.Wait(c.Damage().Err())
+	}}
 }
 
 // Recheck clears known damage that was repaired or no longer matters.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -37,17 +38,17 @@ type scrubJob struct {
 	next    scrubCursor
 	resumed bool // the pass was begun in an earlier term
 	at      time.Time
-	retry   backoff.Backoff
 }
 
-func (c *Checker) newScrubJob(now time.Time) *scrubJob {
+func (c *Checker) newScrubJob(now time.Time) jobs.Job {
 	interval := c.node.ScrubInterval
-	j := &scrubJob{c: c, retry: backoff.New(interval/100, interval)}
+	j := &scrubJob{c: c}
 	j.next.Pass, j.at = c.scrubClock(now)
 	if next, ok := c.node.loadCursor(c.env.ID); ok {
 		j.next, j.resumed, j.at = next, true, now.Add(interval/100)
 	}
-	return j
+	// A retry lists its window again, but does not repeat the reads of data that have succeeded.
+	return jobs.Job{Name: "scrub", Period: interval, Retry: min(interval/100, 2*time.Minute), MaxRetry: min(interval, time.Hour), Next: j.Next, Run: j.Run}
 }
 
 // scrubClock returns the number and the end of the interval in which now lies.
@@ -65,22 +66,15 @@ func (j *scrubJob) Next(time.Time) time.Time {
 }
 
 // Run makes one step.
-func (j *scrubJob) Run(ctx context.Context) {
+func (j *scrubJob) Run(ctx context.Context) error {
 	share := j.c.newShare(j.next, false)
-	err := j.c.scrubStep(ctx, share)
-	now := time.Now()
-	if err != nil {
-		if j.at = now.Add(j.retry.Next()); ctx.Err() == nil {
-			j.c.env.Log.Warn("scrub failed; will retry", "err", err)
-		}
-		return
+	if err := j.c.scrubStep(ctx, share); err != nil {
+		return j.c.outcome(err)
 	}
-	j.retry.Reset()
+	now := time.Now()
 	j.next.From, j.at = share.Window.To, now
 	if share.Window != (volumelog.Window{}) && j.c.env.FormatLevel.Load() >= cursorLevel {
-		if err := j.c.node.saveCursor(j.c.env.ID, j.next); err != nil {
-			j.c.env.Log.Warn("cannot save the scrub's progress", "err", err)
-		}
+		j.c.env.Files.Note(j.c.node.saveCursor(j.c.env.ID, j.next))
 	}
 	if share.last() {
 		j.c.scrubbed.Store(&now)
@@ -90,6 +84,7 @@ func (j *scrubJob) Run(ctx context.Context) {
 		}
 		j.next.Pass, j.at, j.resumed = pass, end, false
 	}
+	return nil
 }
 
 // eachWindow runs all steps of a pass that reads no share of the data.

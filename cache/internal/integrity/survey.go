@@ -29,10 +29,7 @@ func (c *Checker) requireSurvey() {
 func (c *Checker) runSurvey(ctx context.Context) error {
 	for pending := c.Damage().Surveys; pending > 0; pending = c.Damage().Surveys {
 		if err := c.surveyOnce(ctx); err != nil {
-			c.survey.Raise()
-			if ctx.Err() == nil {
-				c.env.Log.Warn("cannot check the bucket for more lost objects; will retry", "err", err)
-			}
+			c.survey.Raise() // the term may be ending
 			return err
 		}
 		c.update(func(s *Damage) { s.Surveys -= pending })
@@ -57,7 +54,7 @@ func (c *Checker) Settle(ctx context.Context) error {
 	if err := c.Recheck(ctx); err != nil || c.Damage().Surveys == 0 {
 		return err
 	}
-	return c.InTask(ctx, &c.survey.Task, c.runSurvey)
+	return c.InTask(ctx, &c.survey, c.runSurvey)
 }
 
 // Continued notes that the node's epoch continues the log at p, whose start it has not read.

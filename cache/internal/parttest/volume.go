@@ -25,6 +25,7 @@ import (
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -48,7 +49,7 @@ type Volume struct {
 	Tier      *tier.Tier
 	Destage   *destage.Destager
 	Integrity *integrity.Checker
-	Term      *work.Term
+	Term      *jobs.Term
 	Image     []byte      // what the volume should hold
 	Backlog   atomic.Bool // whether writers count as short of room
 
@@ -74,9 +75,10 @@ func New(t testing.TB, c Config) *Volume {
 	v := &Volume{t: t, Image: make([]byte, c.Bytes), noise: rand.NewChaCha8([32]byte{}), payloads: map[uint64][]byte{}, dirty: extent.NewMap()}
 	v.identity = volumelog.NewIdentity(uuid.UUID{1})
 	ctx, cancel := context.WithCancel(context.Background())
+	v.Term = new(jobs.Scheduler).Begin(ctx, jobs.Subject{})
 	v.Env = work.Env{
 		Node: &work.Node{Pacer: fair.NewPacer(nil), MaxObjectBytes: c.ObjectBytes, CommandWait: 10 * time.Second},
-		ID:   uuid.UUID{1, 6: 0x40, 8: 0x80}, Ctx: ctx, Log: slog.New(slog.DiscardHandler), Event: v.event,
+		ID:   uuid.UUID{1, 6: 0x40, 8: 0x80}, Ctx: ctx, Log: slog.New(slog.DiscardHandler), Event: v.event, Jobs: v.Term,
 		Size: new(atomic.Int64), Down: new(atomic.Pointer[work.Outage]),
 	}
 	v.Env.FormatLevel.Store(4)
@@ -104,7 +106,6 @@ func New(t testing.TB, c Config) *Volume {
 	v.Destage = destage.New(&v.Env, h, v.Home, uploads, uploads.NewLanes(4, 0, 32), destage.Settings{Name: "v", Ack: "local", Flush: "local", OnUnmet: "block"})
 	v.Integrity = integrity.New(&v.Env, h, v.Home, v.Destage, &integrity.Node{FS: disk, Dir: "/damage", ScrubInterval: c.Scrub, ScrubReadPeriod: c.Scrub})
 
-	v.Term = work.NewScheduler(ctx).Begin(ctx)
 	v.Home.Schedule(v.Term)
 	v.Integrity.Schedule(v.Term)
 	v.Destage.Prepare()

@@ -47,6 +47,8 @@ type Options struct {
 	Path        string // of the read cache's file; the index adds suffixes
 	MemoryBytes int64
 	Logger      *slog.Logger
+	// OnWriteFailure, if set, is called with the error of a failed write. It must not block.
+	OnWriteFailure func(error)
 
 	Journal      Journal
 	Dir          string    // of the journal's segments

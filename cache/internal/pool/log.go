@@ -397,7 +397,13 @@ func (f *logFile) close() error {
 }
 
 func (ix *Index) warnUnsaved(err error) {
-	ix.warn("cannot save the index of the segments; a restart may fetch written data from the bucket", err)
+	ix.warnOfWrite("cannot save the index of the segments; a restart may fetch written data from the bucket", err)
+}
+
+func (ix *Index) warnOfWrite(text string, err error) {
+	if ix.warn(text, err); err != nil && ix.opt.OnWriteFailure != nil {
+		ix.opt.OnWriteFailure(err)
+	}
 }
 
 // warn logs at a limited rate, unless err is nil.

@@ -74,7 +74,7 @@ func (ix *Index) PageSeals() bool {
 		data = le.AppendUint32(data, seal)
 	}
 	if err := vfs.WriteFile(ix.opt.FS, ix.path(id)+sealsSuffix, data, 0o600); err != nil {
-		ix.warn("cannot write the checksums of a segment", err)
+		ix.warnOfWrite("cannot write the checksums of a segment", err)
 		return false
 	}
 	ix.mu.Lock()

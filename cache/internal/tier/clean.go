@@ -260,6 +260,7 @@ func (n *Node) fitSpace(space poolSpace, files []pool.Segment) bool {
 	}
 	if err != nil && n.ctx.Err() == nil {
 		n.opt.Logger.Warn("read cache: cannot write a segment; data is copied out of the journal instead", "err", err)
+		n.opt.Files.Note(err)
 		n.cleaner.failedAt = time.Now()
 	}
 	return true

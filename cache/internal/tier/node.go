@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/pool"
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -33,6 +35,7 @@ type Options struct {
 	BucketRequests         int // that each bucket runs at a time
 	OnDiskFailure          func(error)
 	OnTruncation           func(error)
+	Files                  *work.Files // takes the failed writes that do not end the use of the disk
 	Registerer             prometheus.Registerer
 	Logger                 *slog.Logger
 
@@ -90,11 +93,12 @@ type Node struct {
 
 // Open opens the cache. It works from memory alone if its disk fails.
 func Open(opt Options) (*Node, error) {
+	opt.Files = cmp.Or(opt.Files, new(work.Files))
 	n := &Node{opt: opt, moving: make(chan struct{}, moveSteps)}
 	n.cleaner.wake, n.cleaner.idle = make(chan struct{}, 1), make(chan struct{})
 	memory, err := readcache.Open(readcache.Options{
 		MemoryBytes: opt.MemoryBytes, Registerer: opt.Registerer, Logger: opt.Logger, OnMediaFailure: opt.OnDiskFailure,
-		OnTruncation: opt.OnTruncation, OnGrowth: n.cleaner.signal,
+		OnTruncation: opt.OnTruncation, OnGrowth: n.cleaner.signal, OnFull: opt.Files.Note,
 	})
 	if err != nil {
 		return nil, err
@@ -104,7 +108,7 @@ func Open(opt Options) (*Node, error) {
 	}
 	n.Memory, n.disk = memory, memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes)
 	n.pool = pool.Open(pool.Options{
-		FS: opt.FS, Path: opt.Path, MemoryBytes: opt.MemoryBytes / 2, Logger: opt.Logger,
+		FS: opt.FS, Path: opt.Path, MemoryBytes: opt.MemoryBytes / 2, Logger: opt.Logger, OnWriteFailure: opt.Files.Note,
 		Journal: opt.Journal, Dir: opt.JournalDir, Incarnation: opt.Incarnation, SegmentBytes: opt.SegmentBytes,
 	})
 	n.claim(poolSpace{files: n.pool.Files()}, 0)

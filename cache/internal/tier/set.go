@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -32,7 +33,7 @@ type workingSet struct {
 	loading   atomic.Bool               // the cache may lack hot lines that the owner will still load
 
 	reading       work.Turnstile // held while the owner reads the list
-	saver, loader work.Task
+	saver, loader jobs.Task
 	saving        *saveJob    // the job of saver
 	wantsOrigin   atomic.Bool // a clone without a known start is starting
 	prefetched    atomic.Bool // data has become hot without a read
@@ -43,12 +44,13 @@ type workingSet struct {
 func (t *Tier) StoresSets() bool { return t.env.FormatLevel.Load() >= setLevel }
 
 // Schedule adds the jobs that load the working set and keep it current. The caller calls end after the term.
-func (t *Tier) Schedule(term *work.Term) (end func()) {
+func (t *Tier) Schedule(term *jobs.Term) (end func()) {
 	t.set.stored.Store(nil)
 	t.set.loading.Store(true)
-	term.Add(&t.set.loader, newLoadJob(t))
-	t.set.saving = newSaveJob(t)
-	term.Add(&t.set.saver, t.set.saving)
+	load, save := &loadJob{t: t}, newSaveJob(t)
+	t.set.saving = save
+	term.Add(&t.set.loader, jobs.Job{Name: "working-set-load", Retry: work.RetryFirst, MaxRetry: 15 * time.Minute, Next: load.Next, Run: load.Run})
+	term.Add(&t.set.saver, jobs.Job{Name: "working-set-save", Retry: time.Minute, MaxRetry: 5 * time.Minute, Next: save.Next, Run: save.Run})
 	return func() {
 		t.hostMu.Lock()
 		defer t.hostMu.Unlock()

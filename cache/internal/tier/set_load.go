@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,7 +13,6 @@ import (
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/meter"
-	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // stepLines are looked up and requested together.
@@ -227,41 +227,35 @@ const originPause = time.Hour
 
 // loadJob loads the working set at the beginning of an ownership term.
 type loadJob struct {
-	t         *Tier
-	pass      *setPass // nil until the list is read
-	retry     backoff.Backoff
-	notBefore time.Time
+	t        *Tier
+	pass     *setPass  // nil until the list is read
+	searchAt time.Time // the earliest time of the next search
 }
 
-func newLoadJob(t *Tier) *loadJob {
-	return &loadJob{t: t, retry: backoff.New(work.RetryFirst, 15*time.Minute), notBefore: time.Now()}
-}
-
-// Next implements work.Job.
-func (j *loadJob) Next(time.Time) time.Time {
+// Next implements jobs.Job.Next.
+func (j *loadJob) Next(now time.Time) time.Time {
 	t := j.t
 	if hasWork := t.set.loading.Load() || t.set.wantsOrigin.Load(); hasWork && t.StoresSets() && t.env.Stopped() == nil {
-		return j.notBefore
+		return cmp.Or(j.searchAt, now)
 	}
 	return time.Time{}
 }
 
-// Run implements work.Job.
-func (j *loadJob) Run(ctx context.Context) {
+// Run implements jobs.Job.Run.
+func (j *loadJob) Run(ctx context.Context) error {
 	t := j.t
 	ctx = meter.WithOnce(meter.WithJob(ctx, meter.Warm))
 	if !t.set.loading.Load() { // a sibling may have booted since the clone was made
 		if starts, _ := t.originStarts(ctx); len(starts) > 0 {
 			t.adopt(workingset.List{Starts: starts})
 		}
-		j.notBefore = time.Now().Add(originPause)
+		j.searchAt = time.Now().Add(originPause)
 	} else if err := j.load(ctx); err != nil {
-		t.env.Log.Debug("working set not loaded", "err", err)
-		j.notBefore = time.Now().Add(j.retry.Next())
-		return
+		return t.env.Outcome(err)
 	}
 	t.set.loading.Store(false)
 	t.set.wantsOrigin.Store(false)
+	return nil
 }
 
 func (j *loadJob) load(ctx context.Context) error {

@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/internal/workingset"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -44,7 +44,7 @@ func newSaveJob(t *Tier) *saveJob {
 	return &saveJob{t: t, limit: rate.NewLimiter(rate.Every(saveEvery), saveBurst), missed: t.misses.Load()}
 }
 
-// Next implements work.Job.
+// Next implements jobs.Job.Next.
 func (j *saveJob) Next(now time.Time) time.Time {
 	j.t.hostMu.Lock()
 	active := j.t.recorder.Active()
@@ -58,26 +58,24 @@ func (j *saveJob) Next(now time.Time) time.Time {
 	return j.tick
 }
 
-// Run implements work.Job.
-func (j *saveJob) Run(ctx context.Context) {
+// Run implements jobs.Job.Run.
+func (j *saveJob) Run(ctx context.Context) error {
 	t, now := j.t, time.Now()
 	j.collect(now)
 	switch {
 	case j.fenced || !t.StoresSets() || t.env.Serving() != nil:
 		j.due = time.Time{}
 	case j.due.IsZero() || now.Before(j.due):
-	case !j.limit.AllowN(now, 1):
+	case t.set.saver.Status().Err == nil && !j.limit.AllowN(now, 1): // retries have their own delays
 		j.due = now.Add(saveEvery)
 	default:
-		if err := j.save(meter.WithJob(ctx, meter.Warm)); errors.Is(err, volumelog.ErrFenced) {
-			j.fenced = true
-		} else if err != nil {
-			if ctx.Err() == nil && !work.Unreachable(err) {
-				t.env.Log.Warn("cannot store the working set", "err", err)
-			}
-			j.due = time.Now().Add(time.Minute)
+		err := j.save(meter.WithJob(ctx, meter.Warm))
+		if j.fenced = errors.Is(err, volumelog.ErrFenced); err != nil {
+			j.due = now
 		}
+		return t.env.Outcome(err)
 	}
+	return jobs.ErrInconclusive
 }
 
 // SaveSet stores the owner's working set now, if it has changed.

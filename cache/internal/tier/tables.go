@@ -105,6 +105,7 @@ func (s *Tables) read(key uint64) []byte {
 	if s.file == nil {
 		f, err := s.node.opt.FS.OpenFile(s.node.opt.Path+tablesSuffix, os.O_RDWR|os.O_CREATE, 0o600)
 		if err != nil {
+			s.node.opt.Files.Note(err)
 			return nil
 		}
 		if size, _ := f.Size(); size > int64(s.pages)*tablePageBytes {
@@ -166,5 +167,6 @@ func (s *Tables) put(key uint64, table []byte) {
 	clear(s.out[len(page):])
 	copy(page, tablesMagic)
 	binary.LittleEndian.PutUint64(page[len(tablesMagic):], xxh3.Hash(s.out[tablePageHeader:]))
-	_, _ = s.file.WriteAt(s.out[:], s.offset(key)) // the cache's own writer reports a failing disk
+	_, err := s.file.WriteAt(s.out[:], s.offset(key))
+	opt.Files.Note(err)
 }

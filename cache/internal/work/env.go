@@ -1,17 +1,21 @@
-// Package work has what the parts of the volume engine share: their view of a volume, the scheduler
-// of background jobs, and the limits on requests. See DESIGN.md.
+// Package work has what the parts of the volume engine share: their view of a volume, the
+// reporting of failures, and the limits on requests. See DESIGN.md.
 package work
 
 import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/internal/fair"
+	"github.com/isergate/isergate/internal/jobs"
+	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -21,13 +25,30 @@ const SectorBytes = 512
 // Errors that more than one part returns. Package cache exports and documents them.
 var (
 	ErrBusy       = errors.New("cache: busy")
+	ErrUnmet      = errors.New("cache: persistence level not reached")
 	ErrUnreadable = errors.New("cache: data unreadable")
 	ErrFenced     = errors.New("cache: volume is fenced by a newer owner")
 	ErrOpening    = errors.New("cache: volume is being opened")
 	ErrDamaged    = errors.New("cache: volume is damaged")
 	ErrStandby    = errors.New("cache: volume is not served by this node")
 	ErrClosed     = errors.New("cache: closed")
+
+	ErrBucketDamaged = errors.New("bucket damaged")
 )
+
+// explained are the errors whose cause passes by itself, or has a problem of its own.
+var explained = []error{
+	ErrBusy, ErrUnmet, ErrUnreadable, ErrFenced, ErrOpening, ErrStandby, ErrBucketDamaged,
+	volumelog.ErrFenced, volumelog.ErrKeyMissing, objectstore.ErrFull, homemap.ErrNoSpace,
+}
+
+// Outcome returns the result of a volume's job, with jobs.Wait applied to errors that are not the job's fault.
+func (e *Env) Outcome(err error) error {
+	if e.Stopped() != nil || e.Ctx.Err() != nil || slices.ContainsFunc(explained, func(cause error) bool { return errors.Is(err, cause) }) {
+		return jobs.Wait(err)
+	}
+	return err
+}
 
 // Node is what all volumes of an engine share.
 type Node struct {
@@ -35,6 +56,7 @@ type Node struct {
 	Activity    atomic.Int64 // grows with each journaled write and each read of uploaded data
 	Written     atomic.Int64 // payload bytes of the records that were queued for upload, also by replicas
 	Pacer       *fair.Pacer  // of uploads; each object is charged once, not per retry
+	Files       Files
 
 	MaxObjectBytes int64
 	CommandWait    time.Duration
@@ -47,6 +69,7 @@ type Env struct {
 	Ctx   context.Context // ends when the volume closes
 	Log   *slog.Logger
 	Event func(severity, kind, text string) // call it with no lock held
+	Jobs  *jobs.Term                        // of the jobs that also run on replicas; it ends after Ctx
 
 	Replicated bool
 	Size       *atomic.Int64           // bytes; only grows

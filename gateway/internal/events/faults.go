@@ -17,7 +17,6 @@ var endedBy = map[string]string{
 	"audit_log_failing":         "audit_log_works",
 	"charts_failing":            "charts_work",
 	"clock_wrong":               "clock_right",
-	"collection_failing":        "collection_works",
 	"config_reload_failed":      "config_reloaded",
 	"credentials_reload_failed": "config_reloaded",
 	"directory_in_memory":       "",

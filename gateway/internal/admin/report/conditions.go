@@ -12,7 +12,7 @@ import (
 func (a *Service) conditions(sessions []api.Session) *api.Conditions {
 	c := &api.Conditions{Certificates: a.opt.Health.Certificates(), Hosts: map[string]time.Time{}, Undecided: a.undecided(), Settings: a.opt.Health.Settings()}
 	c.Reach = a.opt.Buckets.Reach()
-	c.Faults = slices.Concat(a.eventFaults(), a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults(), a.opt.Frontend.Faults(), a.jobFaults())
+	c.Faults = slices.Concat(a.opt.Events.Faults(), a.collectionFaults(), a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults(), a.opt.Frontend.Faults(), a.jobFaults())
 	for _, s := range sessions {
 		if since, known := c.Hosts[s.Initiator]; !s.Discovery && (!known || s.Started.Before(since)) {
 			c.Hosts[s.Initiator] = s.Started

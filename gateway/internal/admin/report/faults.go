@@ -29,7 +29,7 @@ func (a *Service) keepFaults() func(context.Context) {
 		if state.Level < faultLevel || a.opt.Fleet.Ready() != nil {
 			return
 		}
-		current := slices.DeleteFunc(slices.Concat(a.eventFaults(), a.opt.Buckets.Faults()), func(f api.Fault) bool {
+		current := slices.DeleteFunc(slices.Concat(a.collectionFaults(), a.opt.Buckets.Faults()), func(f api.Fault) bool {
 			return f.Type != "collection_failing" && f.Type != "objects_archived"
 		})
 		current = append(current, a.opt.Mirrors.Faults()...)
@@ -75,17 +75,16 @@ func collects(v *volume.Volume) bool {
 	return engine != nil && engine.CollectionWorks()
 }
 
-// eventFaults leaves out the faults that have ended without an event: those of a collector that has
-// ended with its volume's ownership.
-func (a *Service) eventFaults() []api.Fault {
-	return slices.DeleteFunc(a.opt.Events.Faults(), func(f api.Fault) bool {
-		if f.Type != "collection_failing" {
-			return false
+// collectionFaults returns the lasting failures of the volumes' collection jobs.
+func (a *Service) collectionFaults() (faults []api.Fault) {
+	for _, s := range a.opt.Jobs.Failing() {
+		id, _ := uuid.Parse(s.Subject.Volume)
+		if v := a.opt.Volumes.Get(id); s.Name == "collection" && v != nil {
+			text := a.opt.Buckets.Simplify(v.Entry().Bucket, "garbage collection failed and will be retried: "+s.Err.Error())
+			faults = append(faults, api.Fault{Type: "collection_failing", Volume: s.Subject.Volume, Since: s.Since.UTC(), Text: text})
 		}
-		id, _ := uuid.Parse(f.Volume)
-		v := a.opt.Volumes.Get(id)
-		return v == nil || !v.Copy.Assigned() || collects(v) || v.Storage().Waiting == ""
-	})
+	}
+	return faults
 }
 
 // undecided returns api.Conditions.Undecided.
