@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"crypto/rand"
 	"maps"
 	"slices"
@@ -164,6 +165,15 @@ var engineJobCases = jobCases{
 		for i := range int64(66) {
 			s.uploadNoise(d, 4096, i*8192)
 		}
+		return cure
+	},
+	"prefetch": func(s *jobScene) func() {
+		s.start(1, nil)
+		s.withoutReadCache()
+		s.upload(worldDisk(s.node, api.CreateVolume{}), 'a')
+		noError(s.t, cmp.Or(s.node.client.Drain(s.t.Context()), s.node.stop(), s.node.start()))
+		cure := s.link.deny(objectstore.OpGetRange, "/log/")
+		noError(s.t, errorOf(s.node.client.ChangeVolume(s.t.Context(), "v", api.ChangeVolume{Cache: new(api.CachePinned)})))
 		return cure
 	},
 	"scrub": func(s *jobScene) func() {

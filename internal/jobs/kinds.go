@@ -55,6 +55,7 @@ var Kinds = map[Name]Kind{
 	"journal-reclaim":  {Purpose: "saves the volumes' maps and frees journal space", Local: true},
 	"map-upkeep":       {Purpose: "keeps this node's copy of a large map complete", Long: true},
 	"object-merge":     {Purpose: "merges a volume's small uploads", Long: true},
+	"prefetch":         {Purpose: "loads a whole volume into the read cache, and keeps a pinned one there", Long: true},
 	"scrub":            {Purpose: "checks a volume's objects for damage", Long: true},
 	"working-set-load": {Purpose: "loads a volume's working set into the read cache", Long: true},
 	"working-set-save": {Purpose: "stores a volume's working set in its bucket"},

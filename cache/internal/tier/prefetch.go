@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -27,10 +28,13 @@ type PrefetchStatus struct {
 
 // prefetcher runs the prefetches of one volume, one at a time.
 type prefetcher struct {
-	mu     sync.Mutex // guards all fields
+	task  jobs.Task
+	added sync.Once
+
+	mu     sync.Mutex // guards the rest
 	status PrefetchStatus
-	again  bool               // data went missing since the current pass began
-	cancel context.CancelFunc // of the worker; nil if there is none
+	due    time.Time          // of the next pass; zero if none is wanted
+	cancel context.CancelFunc // of the latest pass; may be nil
 }
 
 const (
@@ -45,7 +49,7 @@ func (p *prefetcher) snapshot() PrefetchStatus {
 	return p.status
 }
 
-// update calls f with the lock held, unless the worker that has ctx was cancelled.
+// update calls f with the lock held, unless the pass that has ctx was cancelled.
 func (p *prefetcher) update(ctx context.Context, f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,10 +59,16 @@ func (p *prefetcher) update(ctx context.Context, f func()) {
 }
 
 func (p *prefetcher) stopLocked() {
-	if p.cancel != nil {
+	if p.due = (time.Time{}); p.cancel != nil {
 		p.cancel()
-		p.cancel = nil
 	}
+	p.task.Wake()
+}
+
+func (p *prefetcher) next(time.Time) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.due
 }
 
 // StartPrefetch begins to load the whole volume onto the disk, unless a prefetch is running.
@@ -98,47 +108,56 @@ func (t *Tier) Refill() {
 
 // startPrefetch asks for a pass over the volume: now, or after the current pass and a pause.
 func (t *Tier) startPrefetch(now bool) {
-	p, delay := &t.prefetch, refillPause
+	p := &t.prefetch
+	p.added.Do(func() {
+		t.env.Jobs.Add(&p.task, jobs.Job{Name: "prefetch", Retry: refillPause, Next: p.next, Run: t.runPrefetch})
+	})
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now {
 		p.stopLocked()
-		p.status, delay = PrefetchStatus{Running: true}, 0
-	}
-	if p.again = true; p.cancel == nil {
-		ctx, cancel := context.WithCancel(meter.WithJob(t.env.Ctx, meter.Prefetch))
-		p.cancel = cancel
-		t.node.spawn(func() { t.prefetchLoop(ctx, delay) })
+		p.status, p.due = PrefetchStatus{Running: true}, time.Now()
+		p.task.Retry()
+	} else if p.due.IsZero() {
+		p.due = time.Now().Add(refillPause)
+		p.task.Wake()
 	}
 }
 
-func (t *Tier) prefetchLoop(ctx context.Context, delay time.Duration) {
-	p := &t.prefetch
-	retry := backoff.New(refillPause, time.Minute)
-	for delay == 0 || backoff.Sleep(ctx, delay) == nil {
-		began := time.Now()
-		p.update(ctx, func() { p.status, p.again = PrefetchStatus{Running: true}, false })
-		err := t.prefetchPass(ctx)
-		p.update(ctx, func() {
-			s := &p.status
-			s.Running, s.Finished = false, time.Now()
-			if err == nil {
-				s.TotalBytes = s.DoneBytes // writes may have changed it
-			} else {
-				s.Error = err.Error()
-				t.env.Log.Warn("prefetch failed", "err", err)
-			}
-			if err == nil && !p.again || t.disk.Pinned() == 0 || t.env.Stopped() != nil || !t.node.disk.Up() {
-				p.stopLocked()
-			}
-		})
+// runPrefetch makes one pass. Only a pinned volume repeats a failed one.
+func (t *Tier) runPrefetch(context.Context) error {
+	p, began := &t.prefetch, time.Now()
+	ctx, cancel := context.WithCancel(meter.WithJob(t.env.Ctx, meter.Prefetch))
+	defer cancel()
+	p.mu.Lock()
+	if p.due.IsZero() { // it was cancelled before it began
+		p.mu.Unlock()
+		return jobs.ErrInconclusive
+	}
+	p.status, p.due, p.cancel = PrefetchStatus{Running: true}, time.Time{}, cancel
+	p.mu.Unlock()
+	err := t.prefetchPass(ctx)
+	p.update(ctx, func() {
+		s, again := &p.status, err != nil || !p.due.IsZero()
+		s.Running, s.Finished, p.due = false, time.Now(), time.Time{}
 		if err == nil {
-			retry.Reset()
+			s.TotalBytes = s.DoneBytes // writes may have changed it
 			t.set.prefetched.Store(true)
 			t.set.saver.Wake()
+		} else {
+			s.Error = err.Error()
 		}
-		delay = max(refillPause, retry.Next(), time.Since(began))
+		if again && t.disk.Pinned() > 0 && t.env.Stopped() == nil && t.node.disk.Up() {
+			p.due = s.Finished.Add(max(refillPause, time.Since(began)))
+		}
+	})
+	switch {
+	case ctx.Err() != nil:
+		return jobs.ErrInconclusive
+	case errors.As(err, new(*SpaceError)), home.IsUnreadable(err): // these have their own problems
+		return jobs.Wait(err)
 	}
+	return t.env.Outcome(err)
 }
 
 // eachStep calls visit with the destaged extents of each step of the volume that has any.
