@@ -90,7 +90,7 @@ func (c *BucketCopy) RunOn(ctx context.Context, volumes ...string) (out CopyResu
 	to, err := objectstore.Open(ctx, c.To, c.Destination)
 	if err == nil {
 		defer to.Close()
-		_, err = objectstore.Probe(ctx, objectstore.WithRetry(to, objectstore.RetryOptions{Budget: 2 * time.Second}))
+		_, err = objectstore.Probe(ctx, objectstore.WithRetry(to, objectstore.StandardRetries()))
 	}
 	if errors.Is(err, objectstore.ErrNoConditionalPut) {
 		return out, fmt.Errorf("%w: use --single-writer if nothing else writes to the destination", err)

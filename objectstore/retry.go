@@ -3,6 +3,7 @@ package objectstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,30 @@ type RetryOptions struct {
 	FirstWait time.Duration
 	// MaxWait is the longest wait between two attempts. Default 5 s.
 	MaxWait time.Duration
+	// OutlastThrottling retries a throttled request until the deadline of its context, or for 30 s if
+	// there is none. Budget then applies only to other failures, and starts anew after each refusal.
+	OutlastThrottling bool
+}
+
+// StandardRetries returns the policy for commands and for work of many requests. It waits for a
+// store that throttles, and reports any other failure after 2 s.
+func StandardRetries() RetryOptions {
+	return RetryOptions{Budget: 2 * time.Second, FirstWait: 50 * time.Millisecond, MaxWait: 500 * time.Millisecond, OutlastThrottling: true}
+}
+
+// throttleWait is how long OutlastThrottling waits if the caller has no deadline.
+const throttleWait = 30 * time.Second
+
+// errStillThrottled marks a refusal that OutlastThrottling gave up on, so that nested retries do not
+// wait again.
+var errStillThrottled = errors.New("the store kept throttling requests")
+
+type callerRetriesKey struct{}
+
+// CallerRetries returns a context for which OutlastThrottling is off. It is for callers that retry
+// indefinitely, and must learn of a failure soon.
+func CallerRetries(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callerRetriesKey{}, true)
 }
 
 // EnsureDefaults fills in what is zero.
@@ -45,7 +70,7 @@ type retrying struct {
 // request of thousands) is asked again likewise. Nothing else is retried.
 //
 // The first 429 of a put or delete is retried after more than a second, outside the budget: some
-// stores allow one change of a key per second.
+// stores allow one change of a key per second. A Retry-After of up to 10 s lengthens a wait.
 //
 // It is for work of many requests that would have to begin anew, and for a bounded time. Who goes on for ever does not need it.
 //
@@ -57,9 +82,17 @@ func WithRetry(b Bucket, o RetryOptions) Bucket {
 	return &retrying{next: b, o: o}
 }
 
+// Retry calls attempt as WithRetry would. It is for idempotent requests that are not methods of Bucket.
+func Retry(ctx context.Context, o RetryOptions, attempt func() error) error {
+	o.EnsureDefaults()
+	return (&retrying{o: o}).do(ctx, "", "", attempt)
+}
+
 // do runs attempt until it succeeds or must not be repeated.
 func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() error) error {
-	start := time.Now()
+	began := time.Now()
+	start := began    // of the budget
+	var refusal error // of the previous attempt, if that is being outlasted
 	unknown, skewed, paused := false, false, false
 	for wait := backoff.New(r.o.FirstWait, r.o.MaxWait); ; {
 		err := attempt()
@@ -68,6 +101,9 @@ func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() err
 			return err
 		}
 		unknown = unknown || errors.Is(err, ErrUnknown)
+		if refusal != nil && errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil {
+			err = fmt.Errorf("%w; then %w", refusal, context.DeadlineExceeded) // the refusal is the cause
+		}
 		if unknown && !errors.Is(err, ErrUnknown) {
 			err = fail(op, key, ErrUnknown, err)
 		}
@@ -80,7 +116,7 @@ func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() err
 		case ClassNotFound:
 			r.answered.Store(true)
 		case ClassTransient:
-			again = true
+			again = !errors.Is(err, ErrLockRedates) && !errors.Is(err, errStillThrottled)
 		case ClassClockSkew:
 			if !skewed {
 				skewed = true
@@ -90,7 +126,16 @@ func (r *retrying) do(ctx context.Context, op Op, key string, attempt func() err
 		case ClassDenied, ClassWrongRegion:
 			again = r.answered.Load()
 		}
-		pause := wait.Next()
+		pause := max(wait.Next(), retryAfter(err))
+		if refusal = nil; again && r.o.OutlastThrottling && Throttled(err) && ctx.Value(callerRetriesKey{}) == nil {
+			_, hasDeadline := ctx.Deadline()
+			spent := !hasDeadline && time.Since(began)+pause > throttleWait
+			if spent || backoff.Sleep(ctx, pause) != nil {
+				return fmt.Errorf("%w; %w for %s", err, errStillThrottled, time.Since(began).Round(time.Second))
+			}
+			refusal, start = err, time.Now()
+			continue
+		}
 		if !again || ctx.Err() != nil || time.Since(start)+pause > r.o.Budget || backoff.Sleep(ctx, pause) != nil {
 			return err
 		}

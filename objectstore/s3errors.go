@@ -31,7 +31,7 @@ func diagnose(err error) diagnosis {
 	switch {
 	case code == "InvalidObjectState":
 		return diagnosis{sentinel: ErrArchived}
-	case status == http.StatusTooManyRequests, strings.HasPrefix(code, "SlowDown"), strings.Contains(code, "Throttl"):
+	case saysSlowDown(status, code):
 		return diagnosis{ErrTransient, "The store is throttling requests: lower bucket.requests, or raise the request limit of the store or its KMS; the gateway keeps trying."}
 	case status < 500 && (strings.HasPrefix(code, "KMS.") || strings.HasPrefix(code, "kms:") || says("kms:")),
 		status == http.StatusNotImplemented && says("encryption"):

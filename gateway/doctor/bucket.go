@@ -61,7 +61,7 @@ func probe(ctx context.Context, c store, singleWriter bool) (objectstore.Capabil
 		return objectstore.Capabilities{}, err
 	}
 	defer b.Close()
-	found, err := objectstore.Probe(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}))
+	found, err := objectstore.Probe(ctx, objectstore.WithRetry(b, objectstore.StandardRetries()))
 	if err != nil {
 		return found, err
 	}

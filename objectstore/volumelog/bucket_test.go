@@ -188,7 +188,7 @@ func (b *memBucket) set(key string, body []byte) {
 
 // unsteady has every failure of a request end the work that it belongs to, until t ends.
 func unsteady(t *testing.T) {
-	before := request.SteadyFor
-	request.SteadyFor = 1
-	t.Cleanup(func() { request.SteadyFor = before })
+	before := request.Retries.Budget
+	request.Retries.Budget = 1
+	t.Cleanup(func() { request.Retries.Budget = before })
 }

@@ -52,7 +52,7 @@ type VolumeInfo struct {
 
 // Exists tells whether the bucket holds any object of the volume.
 func Exists(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (bool, error) {
-	infos, err := b.List(ctx, volumePrefix(id), "", 1)
+	infos, err := steady(b).List(ctx, volumePrefix(id), "", 1)
 	if err != nil {
 		return false, about("list", volumePrefix(id), err)
 	}

@@ -30,7 +30,7 @@ func (d *Destager) retryFlight(ctx context.Context, f *flight, try func(ctx cont
 		if err != nil {
 			return err
 		}
-		err = d.home.Uploads.Do(ctx, func(ctx context.Context) error { return try(ctx, turn) })
+		err = d.home.Uploads.Do(ctx, func(ctx context.Context) error { return try(objectstore.CallerRetries(ctx), turn) })
 		if err != nil && ctx.Err() != nil {
 			return ctx.Err()
 		}

@@ -105,7 +105,7 @@ func (r Request) checkRecords(ctx context.Context, b objectstore.Bucket, isMirro
 	if r.Use == TakeOver { // a lost site leaves its record too
 		return nil
 	}
-	b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: 2 * time.Second})
+	b = objectstore.WithRetry(b, objectstore.StandardRetries())
 	recorded, err := standby.RecordedSites(ctx, b)
 	if err != nil || len(recorded) == 0 {
 		return err

@@ -14,14 +14,12 @@ import (
 	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
-	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/reserve"
 )
 
 const (
 	day           = 24 * time.Hour
 	parallelLocks = 16
-	lockAttempts  = 5 // for one object
 )
 
 // lockPeriod is the default retention of a bucket. A pass runs five times in a period, and extends the
@@ -79,7 +77,7 @@ func surveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.L
 	retrying := objectstore.WithRetry(b, objectstore.RetryOptions{})
 	p.probed = make(chan func() error, 1)
 	p.probed <- sync.OnceValue(func() error {
-		return repeat(ctx, func() error {
+		return objectstore.Retry(ctx, objectstore.StandardRetries(), func() error {
 			meter.Note(ctx, b, "", meter.Counts{Put: 1})
 			return objectstore.ProbeLocks(ctx, b, objectstore.Lock{Mode: r.LockMode, Until: periodOf(r).extended(clock.Now())})
 		})
@@ -116,7 +114,7 @@ func (p *lockPass) probe() error {
 
 func (p *lockPass) visit(ctx context.Context, key string) error {
 	var lock objectstore.Lock
-	err := repeat(ctx, func() (err error) {
+	err := objectstore.Retry(ctx, objectstore.StandardRetries(), func() (err error) {
 		meter.Note(ctx, p.bucket, key, meter.Counts{Get: 1})
 		lock, err = p.locker.Lock(ctx, key)
 		return err
@@ -136,7 +134,7 @@ func (p *lockPass) visit(ctx context.Context, key string) error {
 		longer.Mode = cmp.Or(lock.Mode, longer.Mode)
 	}
 	if err = p.probe(); err == nil {
-		err = repeat(ctx, func() error {
+		err = objectstore.Retry(ctx, objectstore.StandardRetries(), func() error {
 			meter.Note(ctx, p.bucket, key, meter.Counts{Put: 1})
 			return p.locker.SetLock(ctx, key, longer)
 		})
@@ -164,16 +162,6 @@ func (p *lockPass) note(until time.Time, unlocked bool, refused error) {
 		p.firstEnd = until
 	}
 	p.unlocked, p.refused = p.unlocked || unlocked, cmp.Or(p.refused, refused)
-}
-
-// repeat calls f again after a transient error, so that one does not end a long pass.
-func repeat(ctx context.Context, f func() error) error {
-	pause := backoff.New(200*time.Millisecond, 5*time.Second)
-	for attempt := 1; ; attempt++ {
-		if err := f(); !mayPass(err) || attempt == lockAttempts || ctx.Err() != nil || pause.Wait(ctx) != nil {
-			return err
-		}
-	}
 }
 
 // mayPass reports whether err may end without anyone's help.

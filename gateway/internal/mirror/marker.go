@@ -33,7 +33,7 @@ type marker struct {
 
 // SourceOf returns the URL of the bucket that b mirrors, or "" if it is not a mirror.
 func SourceOf(ctx context.Context, b objectstore.Bucket) (string, error) {
-	body, err := objectstore.WithRetry(b, objectstore.RetryOptions{Budget: time.Second}).Get(ctx, MarkerKey, maxMarker)
+	body, err := objectstore.WithRetry(b, objectstore.StandardRetries()).Get(ctx, MarkerKey, maxMarker)
 	if errors.Is(err, objectstore.ErrNotFound) {
 		return "", nil
 	} else if err != nil {
@@ -90,7 +90,7 @@ func (m *Mirror) checkMarker(caller context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(caller, probeTimeout)
 	defer cancel()
-	to := objectstore.WithRetry(m.To, objectstore.RetryOptions{Budget: time.Second})
+	to := objectstore.WithRetry(m.To, objectstore.StandardRetries())
 	body, err := to.Get(ctx, MarkerKey, maxMarker)
 	emptied := errors.Is(err, objectstore.ErrNotFound)
 	if emptied {

@@ -95,7 +95,7 @@ type Watcher struct {
 // proves nothing: its site may have been lost a moment ago. If one is recent, the call can take a
 // little longer than the interval between heartbeats.
 func (w *Watcher) Running(ctx context.Context, b objectstore.Bucket, prefixes ...string) (bool, error) {
-	b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: beatTimeout})
+	b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: beatTimeout, OutlastThrottling: true})
 	ctx, store := siteclock.OfStore(ctx)
 	list := func() (keys []string, recent bool, err error) {
 		for _, prefix := range prefixes {

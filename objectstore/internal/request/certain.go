@@ -4,20 +4,17 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"time"
 
 	"github.com/isergate/isergate/objectstore"
 )
 
 // Steady is the bucket of work that takes many requests: a walk over the log, a checkpoint, a purge. One request of thousands that the store
-// does not answer, or refuses, is repeated: the work would have to begin anew, and of a long log it would never see the end. It ends soon: a caller
-// that tries again for ever is the one who knows how often.
-func Steady(b objectstore.Bucket) objectstore.Bucket {
-	return objectstore.WithRetry(b, objectstore.RetryOptions{Budget: SteadyFor, FirstWait: 50 * time.Millisecond, MaxWait: 500 * time.Millisecond})
-}
+// does not answer, or refuses, is repeated: the work would have to begin anew, and of a long log it would never see the end. It follows
+// objectstore.StandardRetries.
+func Steady(b objectstore.Bucket) objectstore.Bucket { return objectstore.WithRetry(b, Retries) }
 
-// SteadyFor bounds how long a request is repeated. It is a variable for a simulation that has no time.
-var SteadyFor = 2 * time.Second
+// Retries is the policy of Steady. It is a variable for a simulation that has no time.
+var Retries = objectstore.StandardRetries()
 
 // readAttempts is how often bytes are read before they count as damaged.
 const readAttempts = 4

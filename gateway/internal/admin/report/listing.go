@@ -204,7 +204,7 @@ func (a *Service) listBucket(ctx context.Context, url string, each func(objectst
 		return err
 	}
 	defer b.Close()
-	retrying := objectstore.WithRetry(b, objectstore.RetryOptions{Budget: listWait})
+	retrying := objectstore.WithRetry(b, objectstore.StandardRetries())
 	for after := ""; ; {
 		paging, cancel := context.WithTimeout(ctx, pageTimeout)
 		page, err := retrying.List(paging, "", after, objectstore.MaxListPage)

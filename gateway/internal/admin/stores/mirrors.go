@@ -262,7 +262,7 @@ func (a *Service) probeMirror(ctx context.Context, entry *catalog.Mirror, isNew 
 	b, err := a.opt.Buckets.OpenMirror(ctx, entry, isNew)
 	if err == nil {
 		defer b.Close()
-		b = objectstore.WithRetry(b, objectstore.RetryOptions{Budget: 2 * time.Second})
+		b = objectstore.WithRetry(b, objectstore.StandardRetries())
 		_, err = objectstore.Probe(ctx, b)
 	}
 	var same bool
