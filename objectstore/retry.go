@@ -39,8 +39,8 @@ var errStillThrottled = errors.New("the store kept throttling requests")
 
 type callerRetriesKey struct{}
 
-// CallerRetries returns a context for which OutlastThrottling is off. It is for callers that retry
-// indefinitely, and must learn of a failure soon.
+// CallerRetries returns a context for which OutlastThrottling is off. It is for callers that must
+// learn of a failure soon, because they retry or fall back by themselves.
 func CallerRetries(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callerRetriesKey{}, true)
 }

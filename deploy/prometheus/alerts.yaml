@@ -109,6 +109,14 @@ groups:
           summary: Uploads are behind, or the journal is filling, in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateBucketThrottled
+        expr: max by (job, code) (isergate_problems{code="bucket_throttled"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An object store is throttling requests in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateRecoveryPointOld
         expr: max by (job, code) (isergate_problems{code="recovery_point_missed"}) > 0
         for: 5m

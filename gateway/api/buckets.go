@@ -60,6 +60,8 @@ type BucketUse struct {
 	Error      string     `json:"error,omitempty"`      // why it is unreachable from this node
 	Since      *time.Time `json:"down_since,omitempty"` // nil while it is reachable
 	FullSince  *time.Time `json:"full_since,omitempty"` // nil unless the store is out of space or quota
+	// ThrottledSince is nil unless the store is reachable, but has been throttling requests for a while.
+	ThrottledSince *time.Time `json:"throttled_since,omitempty"`
 
 	Local       bool       `json:"local,omitempty"`        // as in Bucket
 	Detail      string     `json:"error_detail,omitempty"` // the underlying error

@@ -44,6 +44,7 @@ const (
 	ProblemKeyMissing          ProblemCode = "key_missing"
 	ProblemBucketUnreachable   ProblemCode = "bucket_unreachable"
 	ProblemBucketFull          ProblemCode = "bucket_full"
+	ProblemBucketThrottled     ProblemCode = "bucket_throttled"
 	ProblemContractUnmet       ProblemCode = "contract_unmet"
 	ProblemMirrorDiverged      ProblemCode = "mirror_diverged"
 	ProblemRecoveryFailed      ProblemCode = "recovery_failed"

@@ -31,6 +31,10 @@ type trouble struct {
 	err   error          // of the last request
 	since time.Time      // of the first that failed since one was answered
 	last  time.Time      // of the last request
+	// failures counts the requests since then, or since the last that was throttled.
+	failures int
+	// certain means that the bucket counts as unreachable or full; see confirmLocked.
+	certain bool
 }
 
 // bucketHealth is the trouble with each kind of request. They are kept apart because a store may refuse only some: puts to
@@ -41,6 +45,7 @@ type bucketHealth struct {
 	mu       sync.Mutex // guards what follows
 	answered time.Time  // when a request last succeeded
 	by       map[objectstore.Op]trouble
+	slowDown trouble // the last request that was throttled
 }
 
 // stands is how long a refusal of a kind of request counts while others are answered and it is not asked for again: longer than
@@ -55,12 +60,20 @@ func (t *trouble) stands() time.Duration {
 // full reports whether the store is out of space or quota. It is reachable then.
 func (t *trouble) full() bool { return errors.Is(t.err, objectstore.ErrFull) }
 
-// now returns the trouble that has lasted longest, nil if there is none.
-func (h *bucketHealth) now() *trouble {
+// now returns the trouble that has lasted longest, nil if there is none. It may be uncertain.
+func (h *bucketHealth) now() *trouble { return h.longest(false) }
+
+// reported is now, but only for certain trouble.
+func (h *bucketHealth) reported() *trouble { return h.longest(true) }
+
+func (h *bucketHealth) longest(certain bool) *trouble {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var longest *trouble
 	for _, t := range h.by {
+		if certain && !t.certain {
+			continue
+		}
 		if longest == nil || t.since.Before(longest.since) {
 			longest = &t
 		}
@@ -101,8 +114,9 @@ func (h *bucketHealth) note(op objectstore.Op, err error) error {
 	case !errors.Is(err, context.Canceled):
 		t := trouble{op: op, err: err, since: at, last: at}
 		if before, ok := h.by[op]; ok {
-			t.since = before.since
+			t.since, t.failures, t.certain = before.since, before.failures, before.certain
 		}
+		h.confirmLocked(&t)
 		if h.by == nil {
 			h.by = map[objectstore.Op]trouble{}
 		}
@@ -230,7 +244,7 @@ func (b *Set) AnnounceOutages(now time.Time) {
 	b.outages.Lock()
 	defer b.outages.Unlock()
 	for url, a := range b.all() {
-		o, t := &a.outage, a.health.now()
+		o, t := &a.outage, a.health.reported()
 		switch {
 		case t != nil && (!o.announced || o.full != t.full() && now.Sub(o.at) >= outageAgain) && now.Sub(t.since) >= outageAfter && b.used(url):
 			*o = outage{announced: true, full: t.full(), since: t.since, at: now}

@@ -35,9 +35,6 @@ type Set struct {
 	events  *events.Log
 	log     *slog.Logger
 	openURL func(context.Context, string, objectstore.Options) (objectstore.Bucket, error)
-	// probeFor is how long a bucket that does not answer is tried to be examined. It is short: a known
-	// one may be down, and nothing is served meanwhile.
-	probeFor time.Duration
 
 	dataDirs    []string // spellings of the data directory
 	created     time.Time
@@ -58,6 +55,7 @@ type attachment struct {
 	bucket       objectstore.Bucket
 	raw          objectstore.Bucket // as opened, with only the meter
 	seen         objectstore.Bucket // the same without limit
+	limited      objectstore.Bucket // bucket without Tap
 	reserve      *reserve.Keeper
 	conditional  string // what the store does with conditional writes
 	singleWriter bool   // it is used without them
@@ -93,7 +91,7 @@ func New(c config.Bucket, dataDir string, store func() catalog.Store, metrics *o
 		return nil, fmt.Errorf("bucket: %w", err)
 	}
 	return &Set{
-		config: c, Main: location.String(), Meter: meter.New(false), metrics: metrics, catalog: store, events: events, log: log, openURL: open, probeFor: 2 * time.Second,
+		config: c, Main: location.String(), Meter: meter.New(false), metrics: metrics, catalog: store, events: events, log: log, openURL: open,
 		dataDirs: spellings(dataDir), created: time.Now(), attached: map[string]*attachment{}, failed: map[string]*trouble{},
 	}, nil
 }
@@ -145,8 +143,7 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	if err != nil {
 		return Advised(err)
 	}
-	probe := objectstore.RetryOptions{Budget: b.probeFor}
-	conditional, err := b.examine(ctx, url, raw, objectstore.WithRetry(watched{raw, &a.health}, probe))
+	conditional, err := b.examine(ctx, url, raw, objectstore.WithRetry(watched{raw, &a.health}, objectstore.StandardRetries()))
 	if err != nil {
 		return errors.Join(err, raw.Close())
 	}
@@ -167,8 +164,8 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	a.conditional = conditional
 	a.reserve = reserve.Keep(objectstore.WithMetrics(raw, b.metrics))
 	seen := watched{a.reserve, &a.health}
-	a.raw, a.seen = raw, seen
-	a.bucket = objectstore.WithLimit(seen, b.config.Requests) // who works on a volume tries again
+	a.raw, a.seen, a.limited = raw, seen, objectstore.WithLimit(seen, b.config.Requests)
+	a.bucket = a.limited // who works on a volume tries again
 	if b.Tap != nil {
 		a.bucket = b.Tap(a.bucket)
 	}
@@ -208,7 +205,8 @@ func (b *Set) examine(ctx context.Context, url string, raw, bucket objectstore.B
 	known := state.Bucket(url)
 	limit := examineNew
 	if known != nil {
-		limit = examineKnown
+		// Throttling must not delay a start, because the last result will do.
+		ctx, limit = objectstore.CallerRetries(ctx), examineKnown
 	}
 	probing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -276,7 +274,7 @@ func (b *Set) trouble(url string) *trouble {
 	if a == nil || failed != nil && !a.usable() { // another attempt has not ended
 		return failed
 	}
-	return a.health.now()
+	return a.health.reported()
 }
 
 // Ask asks an attached bucket for a little, so that trouble tells whether it answers now even if nothing else was asked of it.
@@ -291,7 +289,10 @@ func (b *Set) Ask(ctx context.Context, url string) {
 	}
 	asking, cancel := context.WithTimeout(ctx, outageProbeTimeout)
 	defer cancel()
-	_, _ = a.seen.List(asking, "", "", 1) // seen notes the outcome
+	_, err = a.seen.List(asking, "", "", 1) // seen notes the outcome
+	if err != nil && !objectstore.Throttled(err) && a.health.reported() == nil {
+		_, _ = a.seen.List(asking, "", "", 1) // one failure is no outage
+	}
 }
 
 // all returns what is attached or about to be, by canonical URL.

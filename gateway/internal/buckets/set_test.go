@@ -48,7 +48,9 @@ func (s store) PutIfAbsent(ctx context.Context, key string, body []byte) error {
 func (s store) Close() error { return nil } // several nodes of a test share it
 
 // A store is examined before it is used, and one that was examined may be down later.
-func TestAttachRules(t *testing.T) {
+func TestAttachRules(t *testing.T) { synctest.Test(t, testAttachRules) }
+
+func testAttachRules(t *testing.T) {
 	var down, careless, garbling bool
 	mem := objectstore.NewMem()
 	catalogue, err := catalog.OpenFile(t.TempDir())
@@ -61,7 +63,6 @@ func TestAttachRules(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.probeFor = 20 * time.Millisecond
 		b.openURL = func(_ context.Context, _ string, o objectstore.Options) (objectstore.Bucket, error) {
 			return store{mem, &down, &careless, &garbling}, nil
 		}

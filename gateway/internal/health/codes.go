@@ -30,6 +30,7 @@ var Kinds = []Kind{
 	{api.ProblemBucketsDiffer, api.SeverityWarning, "Nodes use different buckets", ""},
 	{api.ProblemSettingsDiffer, api.SeverityWarning, "Nodes have different settings", ""},
 	{api.ProblemJournalFilling, api.SeverityWarning, "Journal filling", ""},
+	{api.ProblemBucketThrottled, api.SeverityWarning, "Bucket throttled", ""},
 	{api.ProblemUploadsBehind, api.SeverityWarning, "Uploads behind", ""},
 	{api.ProblemRecoveryPointMissed, api.SeverityWarning, "Recovery point missed", ""},
 	{api.ProblemStandbyBehind, api.SeverityWarning, "Standby behind", ""},

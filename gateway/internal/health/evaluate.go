@@ -74,6 +74,7 @@ func Evaluate(in Input) []api.Problem {
 		}
 	}
 	e.compareBuckets()
+	e.throttledBuckets()
 	summaries := make(map[string]*api.VolumeSummary, len(in.Overview.Volumes))
 	for i, s := range in.Overview.Volumes {
 		summaries[s.UUID] = &in.Overview.Volumes[i]
@@ -484,11 +485,13 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 		outage = e.unreachable(api.BucketUse{URL: v.Bucket, Error: s.LastObjectError}).began(s.BucketDownSince).affects(v.Name)
 	} else if s.BucketFullSince != nil {
 		outage = e.full(v.Bucket).began(s.BucketFullSince).affects(v.Name)
-	} else if f := e.found[string(api.ProblemBucketUnreachable)+":"+bucketSubject(v.Bucket)]; f != nil && stuck(s) {
+	} else if f := e.found[string(api.ProblemBucketUnreachable)+":"+bucketSubject(v.Bucket)]; f != nil && (stuck(s) || e.uploadsFail(s)) {
 		outage = f.affects(v.Name) // its owner is still waiting for a request to time out
 	}
 	if outage != nil && s.BucketFullSince == nil {
 		outage.adviseIfMirrored(s, switchAdvice)
+	} else if f := e.throttling(s.Owner, v.Bucket); f != nil && outage == nil && s.DestageFailing != nil {
+		outage = f.affects(v.Name)
 	}
 	if s.BucketDamage != "" {
 		e.add(api.ProblemBucketDamaged, "", v.Name, s.BucketDamage, advice{
@@ -573,7 +576,7 @@ func (e *evaluation) backlog(s *api.VolumeSummary) {
 		e.add(api.ProblemJournalFilling, "", s.Name, s.Reason, advice{
 			"Journal space is not being reclaimed, so writes to %s will block.", "Free disk space, or remove the cause that the volume names.", "volume show NAME",
 		}).on(s.Owner)
-	case s.DestageFailing != nil || s.DestageStalled || s.Policy.Ack == cache.Object.String() && s.UploadWaitSeconds > overdueAfter.Seconds():
+	case e.uploadsFail(s) || s.DestageStalled || s.Policy.Ack == cache.Object.String() && s.UploadWaitSeconds > overdueAfter.Seconds():
 		e.add(api.ProblemUploadsBehind, "failing", s.Name, s.LastObjectError, advice{
 			"Uploads of %s are failing or stalled.", "Check the store and the permissions of the bucket. Uploads are retried automatically.", "volume show NAME",
 		}).on(s.Owner).began(s.DestageFailing)

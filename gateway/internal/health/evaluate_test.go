@@ -105,6 +105,30 @@ func TestOneCauseIsOneProblem(t *testing.T) {
 			},
 			want: "critical bucket_unreachable:" + bucketSubject("s3://b"), survives: "1 node failure",
 		},
+		"an upload that is being retried": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.DestageFailing = new(now.Add(-5 * time.Second)) }, survives: "1 node failure",
+		},
+		"uploads that keep failing": {
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.DestageFailing = new(now.Add(-15 * time.Second)) },
+			want:   "warning uploads_behind:failing", survives: "1 node failure",
+		},
+		"throttling that stops uploads": {
+			site: func(in *Input) {
+				for _, n := range in.Overview.Nodes {
+					n.Status.Buckets = []api.BucketUse{{URL: "s3://b", ThrottledSince: &now, Detail: "raw"}}
+				}
+			},
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.DestageFailing = new(now.Add(-15 * time.Second)) },
+			want:   "warning bucket_throttled:" + bucketSubject("s3://b"), survives: "1 node failure",
+		},
+		"throttling that another node sees as an outage": {
+			site: func(in *Input) {
+				in.Overview.Nodes[0].Status.Buckets = []api.BucketUse{{URL: "s3://b", ThrottledSince: &now, Detail: "raw"}}
+				in.Overview.Nodes[1].Status.Buckets = []api.BucketUse{{URL: "s3://b", Since: &now, Error: "S3 at h fails requests", Detail: "raw"}}
+			},
+			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.DestageFailing = new(now.Add(-15 * time.Second)) },
+			want:   "critical bucket_unreachable:" + bucketSubject("s3://b"), survives: "1 node failure",
+		},
 		"a short miss of the default recovery point": {
 			volume: func(_ *api.Volume, s *api.VolumeSummary) { s.RecoveryPoint.MissedSince, s.RPOSeconds = &now, 60 }, survives: "1 node failure",
 		},

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -258,6 +259,29 @@ var problemCases = []struct {
 			}
 			wantWords(s.T, g.run("problem", "list", "--details"), "objectstore:")
 			proxy.Down(false)
+		}
+	}},
+	{code: api.ProblemBucketThrottled, cause: func(s scene) (*gatewayProcess, func()) {
+		server := s3test.New(s.T, s3test.Versitygw)
+		if err := server.CreateBucket(s.Context(), "isergate"); err != nil {
+			s.Fatal(err)
+		}
+		g, proxy := newFaultyGateway(s.T, server, smallCache, "busy", 1)
+		s.gateway(g)
+		g.writeNoise(1)
+		proxy.Set(faultproxy.Rule{Faults: []faultproxy.Fault{faultproxy.SlowDown}, Ops: []faultproxy.Op{faultproxy.Get, faultproxy.List}, PerMille: 400})
+		ctx, stop := context.WithCancel(s.Context())
+		var load sync.WaitGroup
+		s.Cleanup(load.Wait)
+		load.Go(func() {
+			for ctx.Err() == nil {
+				g.try("volume", "verify", "crash")
+			}
+		})
+		return g, func() {
+			stop()
+			load.Wait()
+			proxy.Set()
 		}
 	}},
 	{code: api.ProblemBucketFull, cause: func(s scene) (*gatewayProcess, func()) {

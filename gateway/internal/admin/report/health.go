@@ -180,6 +180,7 @@ func combineBuckets(nodes []api.NodeOverview) []api.BucketUse {
 			}
 			x := &all[i]
 			x.Configured, x.Local, x.FullSince = x.Configured || b.Configured, x.Local || b.Local, cmp.Or(x.FullSince, b.FullSince)
+			x.ThrottledSince = cmp.Or(x.ThrottledSince, b.ThrottledSince)
 			if b.Since != nil && (x.Since == nil || b.Since.Before(*x.Since)) {
 				x.Since, x.Error, x.Detail, x.Advice = b.Since, b.Error, b.Detail, b.Advice
 			}

@@ -36,6 +36,7 @@ var (
 	descBucketUp    = desc("object_store_up", "1 while the configured bucket and every bucket that holds volumes are reachable and not full, and destage is not stalled.")
 	descEachBucket  = desc("bucket_up", "1 while a bucket is reachable from this node.", "bucket")
 	descBucketFull  = desc("bucket_full", "1 while a bucket's store refuses this node's uploads for lack of space or quota.", "bucket")
+	descBucketSlow  = desc("bucket_throttled", "1 while a bucket's store keeps throttling this node's requests.", "bucket")
 	descWatermark   = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge   = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
 	descMet         = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
@@ -83,9 +84,10 @@ func (a collector) collect(out *scrape.Sink) {
 	a.opt.Fleet.Describe(&status)
 	out.Gauge(descUp, boolean(a.opt.Frontend.Accepting() && status.State == api.Serving))
 	state, allUp := a.opt.Catalog.State(), true
-	for _, b := range a.opt.Buckets.InUse(state) {
+	for _, b := range a.opt.Buckets.WithThrottling(a.opt.Buckets.InUse(state)) {
 		out.Gauge(descEachBucket, boolean(b.Since == nil), b.URL)
 		out.Gauge(descBucketFull, boolean(b.FullSince != nil), b.URL)
+		out.Gauge(descBucketSlow, boolean(b.ThrottledSince != nil), b.URL)
 		allUp = allUp && b.Since == nil && b.FullSince == nil
 	}
 	for _, v := range a.opt.Volumes.All() {

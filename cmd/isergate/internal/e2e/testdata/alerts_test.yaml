@@ -81,6 +81,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#bucket_unreachable
       - {alertname: IsergateObjectStoreDown, eval_time: 40m, exp_alerts: []}
 
+  - name: BucketThrottled
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="bucket_throttled",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateBucketThrottled, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateBucketThrottled
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: bucket_throttled}
+            exp_annotations:
+              summary: An object store is throttling requests in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#bucket_throttled
+      - {alertname: IsergateBucketThrottled, eval_time: 40m, exp_alerts: []}
+
   - name: JournalFailed
     interval: 1m
     input_series:
