@@ -186,7 +186,7 @@ func TestJobIsUndecidedUntilItsOutcomeIsRecorded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var task Task
 		var undecided atomic.Bool
-		s := &Scheduler{Excuse: func(Subject, error) bool {
+		s := &Scheduler{Excuse: func(Name, Subject, error) bool {
 			undecided.Store(task.Status().Undecided())
 			return false
 		}}
