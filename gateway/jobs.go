@@ -78,17 +78,15 @@ func (n *Node) endJobs() {
 // outageExplains reports whether a job's failure is the symptom of another problem: a full disk, no
 // quorum, a volume that is not served, or the outage of a bucket or mirror that the subject depends on.
 func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
-	if standby.IsRefusal(err) {
-		return false
-	}
 	diskFull := func(f api.Fault) bool { return f.Type == "disk_low" || f.Type == "journal_disk_full" }
-	if of.Schedule != "" {
-		return false // snapshots are missing, whatever the cause
-	} else if vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull) {
-		return true
-	} else if jobs.Kinds[name].Local {
+	switch {
+	case standby.IsRefusal(err), of.Schedule != "": // their own problems open, whatever the cause
 		return false
-	} else if n.member != nil && (n.member.Ready() != nil || api.ReasonOf(err) == api.ReasonNoQuorum) {
+	case vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull):
+		return true
+	case jobs.Kinds[name].Local:
+		return false
+	case !n.hasQuorum(), api.ReasonOf(err) == api.ReasonNoQuorum:
 		return true
 	}
 	state, url := n.catalog.State(), of.Bucket
@@ -105,5 +103,13 @@ func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
 		}
 		url = state.Mirrors[i].Source
 	}
-	return n.buckets.LastingOutage(url)
+	return n.buckets.Explains(url, err)
+}
+
+func (n *Node) hasQuorum() bool {
+	if n.member == nil {
+		return true
+	}
+	_, quorum := n.member.Members()
+	return quorum
 }

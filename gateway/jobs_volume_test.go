@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -141,6 +143,9 @@ func TestLostQuorumFailsNoVolumeJob(t *testing.T) {
 			n.isolate(true)
 		}
 		time.Sleep(3 * time.Minute)
+		if !s.node.gateway().outageExplains("token-use", jobs.Subject{}, context.DeadlineExceeded) {
+			w.t.Error("the lack of quorum does not excuse a timeout")
+		}
 		waits := false
 		for _, n := range s.site.nodes {
 			for _, job := range n.gateway().jobs.All() {

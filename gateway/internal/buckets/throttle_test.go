@@ -57,6 +57,9 @@ func wantState(t *testing.T, set *Set, want, when string) {
 	if got != want {
 		t.Errorf("%s: %s, want %s", when, got, want)
 	}
+	if set.Explains("", errSlowDown) != (want != "fine") && want != "unreachable" || set.Explains("", objectstore.ErrDenied) && want != "unreachable" {
+		t.Errorf("%s: a bucket that is %s excuses the wrong failures", when, want)
+	}
 }
 
 func TestOneFailureIsNoOutage(t *testing.T) {

@@ -87,12 +87,13 @@ func (b *Set) Outage(url string) (since *time.Time, reason string) {
 	return nil, ""
 }
 
-// LastingOutage reports whether a bucket in use has been unreachable or full for long enough to be a
-// problem. The empty URL stands for any of them.
-func (b *Set) LastingOutage(url string) bool {
-	return slices.ContainsFunc(b.InUse(b.catalog().State()), func(use api.BucketUse) bool {
+// Explains reports whether a bucket in use has a problem that accounts for err: it has been unreachable
+// or full for a while, or it throttles. The empty URL stands for any of them.
+func (b *Set) Explains(url string, err error) bool {
+	return slices.ContainsFunc(b.WithThrottling(b.InUse(b.catalog().State())), func(use api.BucketUse) bool {
 		since := cmp.Or(use.Since, use.FullSince)
-		return since != nil && time.Since(*since) >= outageAfter && (url == "" || url == use.URL)
+		out, throttles := since != nil && time.Since(*since) >= outageAfter, use.ThrottledSince != nil && objectstore.Throttled(err)
+		return (out || throttles) && cmp.Or(url, use.URL) == use.URL
 	})
 }
 
