@@ -245,7 +245,8 @@ async function surviveFaults() {
   assert.doesNotMatch(await page.innerText("tbody"), /Node down/);
   await visit("jobs");
   await see("[role=alert]", `Unreachable nodes: ${await ask("dead-node")}`);
-  await see("td a", "tombstone-expiry");
+  await fill({ Filter: "tombstone" });
+  await see("tr", /tombstone-expiry.*2 nodes/);
   await visit("overview");
   await ask("stop-s3");
   await find("[data-code=bucket_unreachable] summary", "Details").press("Enter");
