@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -60,7 +59,7 @@ func CheckRecords(ctx context.Context, b objectstore.Bucket, id uuid.UUID, waive
 // CheckBeforeRestore is CheckRecords for a volume that may be absent. A first copy can begin at any
 // moment, so the lack of its mark counts only after the volume has been seen in the bucket.
 func CheckBeforeRestore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, waived ...error) (volumelog.Disk, error) {
-	seen, err := volumelog.Exists(ctx, objectstore.WithRetry(b, objectstore.RetryOptions{Budget: 2 * time.Second}), id)
+	seen, err := volumelog.Exists(ctx, b, id)
 	if err != nil {
 		return volumelog.Disk{}, api.Errorf(api.CodeUnavailable, "%w", Advised(err))
 	}
