@@ -2,9 +2,8 @@ package gateway
 
 import (
 	"context"
+	"fmt"
 	"strings"
-	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -83,17 +82,22 @@ var volumeJobCases = jobCases{
 	"replica-cleanup": func(s *jobScene) func() {
 		s.start(3, nil)
 		d := worldDisk(s.node, api.CreateVolume{})
+		noError(s.t, retrySimulated(func() error { // or the write may miss the third node
+			v, err := s.node.client.Volume(s.t.Context(), "v")
+			if len(those(v.Replicas, func(r api.Replica) bool { return r.InSync })) < 3 {
+				return fmt.Errorf("replicas %+v, error %v", v.Replicas, err)
+			}
+			return nil
+		}))
 		d.mustFill('a')
 		s.unmapped(d)
 		absent := s.site.nodes[2]
 		absent.crash()
 		noError(s.t, retrySimulated(func() error { return s.node.client.DeleteVolume(s.t.Context(), "v", api.DeleteVolume{}) }))
 		_ = absent.stop() // it has crashed
-		broken := new(atomic.Bool)
-		broken.Store(true)
-		absent.maps.Fault = func(op string, _ bool) error { return either[error](op == "drop" && broken.Load(), syscall.EIO, nil) }
+		cure := absent.breakFiles("/maps/")
 		noError(s.t, absent.start())
-		return func() { broken.Store(false) }
+		return cure
 	},
 	"snapshot-open": func(s *jobScene) func() {
 		c, _ := s.startWithSnapshot()
