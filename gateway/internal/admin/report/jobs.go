@@ -98,7 +98,10 @@ func (a *Service) undecidedJobs() (ids []string) {
 	}
 	for _, s := range a.opt.Jobs.All() {
 		if id := health.JobProblem(s.Name, s.Subject); s.Undecided() && slices.Contains(open, id) {
-			ids = append(ids, strings.TrimSuffix(id+":"+s.Subject.Volume, ":"))
+			if s.Subject.Volume != "" && s.Subject.Bucket == "" { // a followed volume is not listed, and counts under its bucket
+				id += ":" + s.Subject.Volume
+			}
+			ids = append(ids, id)
 		}
 	}
 	if time.Since(a.opt.Started) < jobsBeginWithin {
