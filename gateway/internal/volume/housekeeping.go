@@ -29,7 +29,7 @@ func (v *Volume) housekeeping(ctx context.Context) error {
 	if err = errors.Join(untidy, err); err != nil {
 		v.choresDue = time.Now()
 	} else if wait > 0 {
-		v.choresDue = time.Now().Add(min(wait, countEvery)) // the wall clock may step
+		v.choresDue = time.Now().Add(min(wait, maxRetry)) // the wall clock may step
 	}
 	return err
 }
