@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/audit"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/dashboard"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/textfile"
@@ -122,7 +123,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 	s.options.Caller = api.Caller{Token: true, DeletionDelay: n.cfg.DeletionDelay}
 	start := func(listener net.Listener, handler http.Handler) {
 		server := api.NewHTTPServer(handler, n.log)
-		server.BaseContext = func(net.Listener) context.Context { return meter.WithOnce(ctx) } // commands do not recur
+		server.BaseContext = func(net.Listener) context.Context { return buckets.ForCommands(meter.WithOnce(ctx)) } // commands do not recur
 		server.ConnContext = audit.WithLocalUser
 		s.list = append(s.list, server)
 		s.running.Go(func() {

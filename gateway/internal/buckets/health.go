@@ -42,10 +42,11 @@ type trouble struct {
 type bucketHealth struct {
 	archived archived
 
-	mu       sync.Mutex // guards what follows
-	answered time.Time  // when a request last succeeded
-	by       map[objectstore.Op]trouble
-	slowDown trouble // the last request that was throttled
+	mu        sync.Mutex // guards what follows
+	answered  time.Time  // when a request last succeeded
+	by        map[objectstore.Op]trouble
+	slowDown  trouble                         // the last request that was throttled
+	throttled struct{ since, last time.Time } // of the latest lasting throttling
 }
 
 // stands is how long a refusal of a kind of request counts while others are answered and it is not asked for again: longer than

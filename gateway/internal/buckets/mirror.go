@@ -59,7 +59,11 @@ func (b *Set) OpenMirror(ctx context.Context, m *catalog.Mirror, create bool) (o
 	if err != nil {
 		return nil, err
 	}
-	return b.openMetered(ctx, m.URL, b.options(m))
+	raw, err := b.openMetered(ctx, m.URL, b.options(m))
+	if err != nil {
+		return nil, err
+	}
+	return outlastThrottling(raw), nil
 }
 
 // OpenApart is OpenMirror for any existing bucket of the site. Its failures count as no outage.
@@ -76,7 +80,7 @@ func (b *Set) Untapped(url string) objectstore.Bucket {
 			return nil, err
 		}
 		if a := b.attachment(url); a.usable() {
-			return a.seen, nil
+			return outlastThrottling(a.seen), nil
 		}
 		return nil, objectstore.ErrClosed
 	}}

@@ -26,7 +26,7 @@ func (b *Set) OpenReadOnly(ctx context.Context, url string) (objectstore.Bucket,
 	if err := CheckLayout(ctx, raw); err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}
-	return readOnly{objectstore.WithLimit(objectstore.WithMetrics(raw, b.metrics), b.config.Requests)}, nil
+	return readOnly{outlastThrottling(objectstore.WithLimit(objectstore.WithMetrics(raw, b.metrics), b.config.Requests))}, nil
 }
 
 type readOnly struct{ objectstore.Bucket }

@@ -165,7 +165,7 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	a.reserve = reserve.Keep(objectstore.WithMetrics(raw, b.metrics))
 	seen := watched{a.reserve, &a.health}
 	a.raw, a.seen, a.limited = raw, seen, objectstore.WithLimit(seen, b.config.Requests)
-	a.bucket = a.limited // who works on a volume tries again
+	a.bucket = outlastThrottling(a.limited) // who works on a volume tries again
 	if b.Tap != nil {
 		a.bucket = b.Tap(a.bucket)
 	}

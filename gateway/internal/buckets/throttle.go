@@ -16,6 +16,8 @@ const (
 	refusedAfter = 20 * time.Second
 	// throttledAfter is how long throttling must slow requests down to be reported.
 	throttledAfter = 30 * time.Second
+	// throttledStays is how long that report stays, because a pause in the requests shows nothing.
+	throttledStays = time.Minute
 )
 
 // confirmLocked counts the latest failure of t, and decides whether the trouble is certain. Throttling
@@ -45,8 +47,14 @@ func (a *attachment) throttledSince() (time.Time, error) {
 	h := &a.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	stays := time.Since(h.throttled.last) < throttledStays
 	if lasted >= throttledAfter {
-		return since, h.slowDown.err
+		if h.throttled.last = since.Add(lasted); !stays {
+			h.throttled.since = since
+		}
+	}
+	if lasted >= throttledAfter || stays {
+		return h.throttled.since, h.slowDown.err
 	}
 	for _, t := range h.by {
 		ongoing := t.last.After(t.since) && time.Since(t.last) < stoppedAfter

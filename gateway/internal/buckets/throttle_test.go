@@ -162,6 +162,8 @@ func TestLastingThrottlingIsReported(t *testing.T) {
 		}
 		store.limit.SetLimit(rate.Inf)
 		time.Sleep(30 * time.Second)
+		wantState(t, set, "throttled", "in a pause")
+		time.Sleep(throttledStays)
 		wantState(t, set, "fine", "afterwards")
 	})
 }
