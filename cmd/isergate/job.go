@@ -20,32 +20,33 @@ var jobStates = []api.JobState{api.JobFailing, api.JobRetrying, api.JobWaiting, 
 func (c *cli) job() *cobra.Command {
 	var failing, all bool
 	list := &cobra.Command{
-		Use: "list [VOLUME]", Short: "List the background jobs of all nodes, or those of one volume", Args: cobra.MaximumNArgs(1),
-		Long: `List the background jobs of all nodes, or those of one volume, with the failing ones first.
+		Use: "list [NAME]", Short: "List the background jobs of all nodes", Args: cobra.MaximumNArgs(1),
+		Long: `List the background jobs of all nodes, with the failing ones first. NAME selects a job, or the jobs
+of a volume, mirror or schedule.
 
 A job is idle, running, waiting for the end of an outage, retrying after a recent failure, or failing.
 A failing job has opened a problem. A job without a period runs when it has work.
 Volumes whose job is in the same state on the same node share a row, which shows the oldest times and one error.`,
-		Example: "  isergate job list --failing\n  isergate job list db",
+		Example: "  isergate job list --failing\n  isergate job list db\n  isergate job list scrub --all",
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			var volume api.Volume
-			if len(args) > 0 {
-				var err error
-				if volume, err = node.Volume(ctx, args[0]); err != nil {
-					return err
-				}
-			}
 			found, err := node.Jobs(ctx)
 			if err != nil {
 				return err
 			}
 			jobs := slices.DeleteFunc(itemsOf(c, found), func(j api.Job) bool {
-				return failing && j.Error == "" || volume.UUID != "" && j.VolumeUUID != volume.UUID
+				return len(args) > 0 && (args[0] == "" || !slices.Contains([]string{j.Name, j.Volume, j.VolumeUUID, j.Mirror, j.Schedule}, args[0]))
 			})
-			slices.SortStableFunc(jobs, func(a, b api.Job) int {
-				return cmp.Or(slices.Index(jobStates, a.State)-slices.Index(jobStates, b.State), cmp.Compare(a.Name, b.Name))
+			if len(args) > 0 && len(jobs) == 0 {
+				return fmt.Errorf(`no job has the name %q, or works on a volume, mirror or schedule of that name: see "isergate job list"`, args[0])
+			}
+			jobs = slices.DeleteFunc(jobs, func(j api.Job) bool { return failing && j.Error == "" })
+			return c.print(jobs, func(w io.Writer) {
+				if len(jobs) == 0 {
+					fmt.Fprintln(w, "No job has failed.")
+				} else {
+					printJobRows(w, jobs, c.nameOf, all)
+				}
 			})
-			return c.print(jobs, func(w io.Writer) { printJobRows(w, jobs, c.nameOf, all) })
 		}),
 	}
 	list.Flags().BoolVar(&failing, "failing", false, "list only the jobs whose last run has failed")
@@ -53,8 +54,11 @@ Volumes whose job is in the same state on the same node share a row, which shows
 	return group("job", "Inspect background jobs", list)
 }
 
-// printJobRows takes jobs that are ordered by state, name and node.
+// printJobRows sorts jobs by state, name and node.
 func printJobRows(w io.Writer, jobs []api.Job, nodeName func(id string) string, eachVolume bool) {
+	slices.SortStableFunc(jobs, func(a, b api.Job) int {
+		return cmp.Or(slices.Index(jobStates, a.State)-slices.Index(jobStates, b.State), cmp.Compare(a.Name, b.Name), cmp.Compare(nodeName(a.Node), nodeName(b.Node)))
+	})
 	row(w, "JOB", "SUBJECT", "NODE", "STATE", "PERIOD", "LAST SUCCESS", "FAILING SINCE", "ERROR")
 	for len(jobs) > 0 {
 		j, n := jobs[0], 1

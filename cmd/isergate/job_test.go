@@ -13,7 +13,11 @@ func TestJobList(t *testing.T) {
 	s.ok("job list", "LAST SUCCESS", "meter", "10m")
 	s.ok("job list -o json", `"name": "meter"`, `"purpose": "stores the counts`)
 	s.ok("job list --failing -o json", "[]")
-	s.exits(exitFailed, "job list nothing", "nothing")
+	s.ok("job list --failing", "No job has failed.")
+	s.ok("volume create v --size 1MiB")
+	s.ok("job list v", "volume-reconcile", "volume v")
+	s.ok("job list meter", "meter")
+	s.exits(exitFailed, "job list nothing", `no job has the name "nothing"`)
 }
 
 func TestVolumesShareARowOfJobs(t *testing.T) {
