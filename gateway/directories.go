@@ -1,7 +1,15 @@
 package gateway
 
 import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
 	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/disks"
@@ -22,4 +30,23 @@ func (n *Node) warnOfDirectories() {
 			n.log.Info("note on the node's directories", "note", text)
 		}
 	}
+}
+
+// checkDirectories fails if the node could not create a file in one of its directories. It writes
+// nothing. Open files still take writes then, so some writers would notice only much later.
+func (n *Node) checkDirectories(context.Context) error {
+	data, c := n.cfg.DataDir, n.cfg.Cache
+	for _, dir := range []string{
+		data, filepath.Join(data, "maps"), filepath.Join(data, "layers"), filepath.Join(data, "damage"), n.clusterDir(),
+		c.JournalDir, filepath.Join(cmp.Or(c.JournalDir, data), "journal"), c.ReadCacheDir,
+	} {
+		err := unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK|unix.X_OK, unix.AT_EACCESS)
+		var info unix.Stat_t
+		if errors.Is(err, unix.EACCES) && unix.Stat(dir, &info) == nil {
+			return fmt.Errorf("user %d cannot write to %s, which belongs to user %d and has mode %04o: correct that with chown or chmod", os.Geteuid(), dir, info.Uid, info.Mode&0o7777)
+		} else if err != nil && !errors.Is(err, unix.ENOENT) { // some are made on first use
+			return fmt.Errorf("cannot write to %s: %w", dir, err)
+		}
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -50,6 +51,7 @@ func (n *Node) schedule(log Output) {
 
 	n.parts.Report.ScheduleCharts(n.diskTerm, n.engine.CacheModelMisses)
 	n.diskTerm.Add(nil, jobs.Job{Name: "catalogue", Period: filePoll, First: filePoll, Run: func(context.Context) error { return n.file.Retry() }})
+	n.diskTerm.Add(&n.checkingDirs, jobs.Job{Name: "directories", Period: filePoll, MaxRetry: 5 * time.Second, Run: n.checkDirectories})
 	if n.member != nil {
 		n.term.Add(nil, jobs.Job{Name: "cluster-snapshots", Period: filePoll, First: filePoll, Run: func(context.Context) error { return n.member.Raft.SnapshotError() }})
 	}
@@ -75,19 +77,23 @@ func (n *Node) endJobs() {
 	}
 }
 
-// outageExplains reports whether a job's failure is the symptom of another problem: a full disk, no
-// quorum, a volume that is not served, or the outage of a bucket or mirror that the subject depends on.
+// outageExplains reports whether a job's failure is the symptom of another problem: no quorum, a
+// full disk, an unwritable directory, a volume that is not served, or the outage of a bucket or mirror
+// that the subject depends on.
 func (n *Node) outageExplains(name jobs.Name, of jobs.Subject, err error) bool {
 	diskFull := func(f api.Fault) bool { return f.Type == "disk_low" || f.Type == "journal_disk_full" }
-	switch {
+	_, ofFile := errors.AsType[*fs.PathError](err)
+	switch local := jobs.Kinds[name].Local; {
+	case name == "directories":
+		return false
+	case !local && (!n.hasQuorum() || api.ReasonOf(err) == api.ReasonNoQuorum):
+		return true
 	case standby.IsRefusal(err), of.Schedule != "": // their own problems open, whatever the cause
 		return false
-	case vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull):
+	case vfs.IsFull(err) && slices.ContainsFunc(n.events.Faults(), diskFull), ofFile && n.checkingDirs.Status().Err != nil:
 		return true
-	case jobs.Kinds[name].Local:
+	case local:
 		return false
-	case !n.hasQuorum(), api.ReasonOf(err) == api.ReasonNoQuorum:
-		return true
 	}
 	state, url := n.catalog.State(), of.Bucket
 	if id, parseErr := uuid.Parse(of.Volume); parseErr == nil && state.VolumeByID(id) != nil {

@@ -5,11 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"testing"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/admin"
+	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/buckettest"
 )
@@ -54,6 +56,12 @@ var nodeJobCases = jobCases{
 	"cost-estimate": func(s *jobScene) func() {
 		s.start(1, func(c *config.Config) { c.Cost.MonthlyBudget = new(100.0) })
 		return s.link.denyWholeListing()
+	},
+	"directories": func(s *jobScene) func() {
+		s.start(1, nil)
+		maps := filepath.Join(s.node.cfg.DataDir, "maps")
+		noError(s.t, os.WriteFile(maps, nil, 0o600)) // not even root can enter it
+		return func() { noError(s.t, os.Remove(maps)) }
 	},
 	"health-records": func(s *jobScene) func() {
 		c := s.start(1, nil)
@@ -103,4 +111,18 @@ var nodeJobCases = jobCases{
 		time.Sleep(time.Minute)
 		return s.link.deny(objectstore.OpDelete, "")
 	},
+}
+
+func TestUnwritableDirectoryOpensOneProblem(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		s := &jobScene{simWorld: w}
+		nodeJobCases["directories"](s)
+		s.obstruct("meter.json.gz.new")
+		time.Sleep(meterSaveEvery + 3*time.Minute)
+		g := s.node.gateway()
+		waiting := those(g.jobs.All(), func(j jobs.Status) bool { return j.Waiting })
+		if failing := g.jobs.Failing(); len(failing) != 1 || failing[0].Name != "directories" || len(waiting) != 1 {
+			w.t.Errorf("failing %+v, waiting %+v", failing, waiting)
+		}
+	})
 }

@@ -143,6 +143,9 @@ func TestLostQuorumFailsNoVolumeJob(t *testing.T) {
 		c := s.start(3, nil)
 		s.unmapped(worldDisk(s.node, api.CreateVolume{}))
 		noError(w.t, c.DeleteVolume(w.t.Context(), "v", purgeAfter(30*time.Second)))
+		noError(w.t, errorOf(c.CreateVolume(w.t.Context(), api.CreateVolume{Name: "w", SizeBytes: 1 << 20})))
+		spec := api.ScheduleSpec{Name: "auto", Volumes: []string{"w"}, EverySeconds: 60, Keep: 2}
+		noError(w.t, errorOf(c.CreateSchedule(w.t.Context(), api.CreateSchedule{ScheduleSpec: spec})))
 		for _, n := range s.site.nodes {
 			n.isolate(true)
 		}

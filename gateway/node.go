@@ -115,7 +115,8 @@ type Node struct {
 
 	uploadsWanted chan uuid.UUID // volumes whose replicas here wait for their owners
 
-	savingMeter chan struct{} // held while the meter is saved
+	savingMeter  chan struct{} // held while the meter is saved
+	checkingDirs jobs.Task
 
 	again      chan struct{}
 	served     bool   // the start succeeded

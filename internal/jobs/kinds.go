@@ -35,6 +35,7 @@ var Kinds = map[Name]Kind{
 	"cluster-join":      {Purpose: "makes a new node a member of its cluster", Problem: "node_impaired:node_not_joined", Grace: NoGrace},
 	"cluster-snapshots": {Purpose: "checks that the node stores snapshots of the cluster's state", Local: true},
 	"cost-estimate":     {Purpose: "estimates the monthly cost for the budget"},
+	"directories":       {Purpose: "checks that the node may write to its directories", Grace: 10 * time.Second, Local: true},
 	"health-records":    {Purpose: "stores the node's problems and lost writes", Local: true},
 	"lock-check":        {Purpose: "finds out when the locks of a bucket's objects end", Long: true},
 	"lock-extension":    {Purpose: "extends the locks of a bucket's objects", Problem: "node_impaired:locks_ending", Grace: NoGrace, Long: true},

@@ -67,7 +67,8 @@ var impairments = map[string]advice{
 		"A portal cannot use its RDMA adapter on %s.", "Check the adapter, its cable, its switch port and its address.", "doctor",
 	},
 	"read_cache_media_failed": {
-		"The read cache's disk has failed on %s, so most reads need the bucket.", "Repair or replace the disk, and restart the node.", "doctor",
+		"The read cache's disk has failed on %s, so most reads need the bucket.",
+		"Correct the permissions of the file that the details name, or repair or replace the disk. Then restart the node.", "doctor",
 	},
 	"upgrade_not_applied": {
 		"The new format level could not be applied on %s.", "Check the data directory, and restart the node.", "upgrade status",

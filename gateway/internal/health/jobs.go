@@ -27,9 +27,9 @@ func (e *evaluation) job(x api.Fault, s *api.VolumeSummary) *finding {
 	f, _ := e.problem(api.ProblemJobFailing, jobSubject(x.Job, x.Mirror, x.Bucket))
 	kind := jobs.Kinds[jobs.Name(x.Job)] // empty if the job is of a newer release
 	f.Bucket, f.Command = x.Bucket, "isergate job list --failing"
-	f.Next = "Remove the cause, such as a bucket policy that denies the request. The job is retried."
+	f.Next = "Remove the cause that the details name, such as a bucket policy or a file's permissions. The job is retried."
 	if kind.Local {
-		f.Next = "Check the space, permissions and disk of the file that the details name. The job is retried."
+		f.Next = "Check the space, permissions and disk of the file or directory that the details name. The job is retried."
 	}
 	if s != nil {
 		f.affects(s.Name)
