@@ -70,10 +70,13 @@ func ForVolume(b objectstore.Bucket, volume uuid.UUID, note func(Counts)) object
 	return &counted{b, func(_ context.Context, _ string, c Counts) { note(c) }, volume}
 }
 
-// Note counts a request that is not a method of objectstore.Bucket. b is a result of Wrap.
+// Note counts a request that is not a method of objectstore.Bucket. b is a result of Wrap, or
+// unwraps to one.
 func Note(ctx context.Context, b objectstore.Bucket, key string, c Counts) {
 	if metered, ok := b.(*counted); ok {
 		metered.note(ctx, key, c)
+	} else if wrapper, ok := b.(interface{ Unwrap() objectstore.Bucket }); ok {
+		Note(ctx, wrapper.Unwrap(), key, c)
 	}
 }
 
