@@ -301,7 +301,8 @@ func (s *stream) sync(ctx context.Context) error {
 		refused, s.refused = s.refused, false
 	})
 	owed := s.owner.Uploaded()
-	got, err := s.m.pair.Sync(s.metered(ctx), s.id, s.epoch)
+	ctx = s.metered(ctx)
+	got, err := s.m.pair.Sync(ctx, s.id, s.epoch)
 	if err == nil && owed.Writer == s.writer && got.Position.Before(owed.Position) {
 		err = fmt.Errorf(`the source is damaged: its log ends before object %v, which was uploaded: run "isergate volume verify"`,
 			volumelog.Position{Epoch: s.epoch, Seq: owed.Position.Seq - 1})
@@ -344,9 +345,9 @@ func (s *stream) sync(ctx context.Context) error {
 		s.advanceLocked()
 	})
 	if err == nil {
-		s.m.noteWorkingSets(s.id)
+		s.m.noteWorkingSets(s.id, meter.ChargeOf(ctx))
 		if parent, needed := got.Snapshots.Origin(); needed { // it may have no owner
-			s.m.noteWorkingSets(parent.Volume)
+			s.m.noteWorkingSets(parent.Volume, meter.ChargeOf(ctx))
 		}
 	}
 	return err

@@ -6,21 +6,22 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // noteWorkingSets reports that a volume's lists may have changed in the bucket at url.
 func (s *Set) noteWorkingSets(url string, id uuid.UUID) {
 	for _, m := range s.of(url) {
-		m.noteWorkingSets(id)
+		m.noteWorkingSets(id, meter.Charge{Job: meter.Mirror})
 	}
 }
 
 // noteWorkingSets has a job copy a volume's lists. They are only hints, so they bypass the streams: no
 // watermark, status or wait depends on them.
-func (m *Mirror) noteWorkingSets(id uuid.UUID) {
+func (m *Mirror) noteWorkingSets(id uuid.UUID, charge meter.Charge) {
 	m.tasks.lists.ask(id, func(ctx context.Context) error {
-		err := m.pair.CopyWorkingSets(ctx, id, m.syncedEpoch(id))
+		err := m.pair.CopyWorkingSets(charge.On(ctx), id, m.syncedEpoch(id))
 		if errors.Is(err, objectstore.ErrNotFound) || errors.Is(err, objectstore.ErrCorrupt) {
 			return nil // the next revision replaces the list
 		}
