@@ -84,7 +84,7 @@ type fenceRecord struct {
 	lsn    LSN
 	writer lineage.Writer     // zero if an older release wrote the record
 	owner  volumelog.Identity // zero for a standalone volume
-	lossy  bool               // the owner may have missed epochs, and has reported that
+	lossy  bool               // the owner has reported lost writes
 }
 
 // standaloneFence reads a record of the kind journal.KindFence.
@@ -136,7 +136,8 @@ func (v *Volume) checkWriter(epoch uint64, by volumelog.Identity) error {
 	case !known:
 	case f.epoch > epoch: // a cluster opens an epoch only after its fence record is committed
 		before, held := v.destage.Find(uint64(f.lsn - 1))
-		foreign = replicated && !f.lossy && held && before.Epoch < epoch
+		recovered := f.lossy && f.epoch-before.Epoch >= lineage.RecoveryEpochs // a failover below quorum is lossy too
+		foreign = replicated && !recovered && held && before.Epoch < epoch
 	case f.writer != 0:
 		foreign = f.writer != lineage.WriterOf(by.Nonce)
 	default:

@@ -250,3 +250,45 @@ func TestSetBackVolumesStopTogetherAfterAnOutage(t *testing.T) {
 		})
 	}
 }
+
+// A failover below quorum reports a loss of its own, which must not pass for that of a recovery.
+func TestFailoverDoesNotEndASetBack(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		t, ctx, bucket := w.t, w.t.Context(), w.newBucket("first")
+		site := w.newSite("a", siteOptions{bucket: bucket, nodes: 3})
+		d := worldDisk(site.nodes[0], api.CreateVolume{Ack: "local", Flush: "local"})
+		upload := func(content byte) {
+			noError(t, retrySimulated(func() error { // the first write after a failover fails
+				return errors.Join(d.session.reconnect(site.nodes[0]), d.write(0, bytes.Repeat([]byte{content}, 4096), true))
+			}))
+			noError(t, errorOf(site.client().WaitVolume(ctx, "v", api.WaitVolume{Level: "object"})))
+			time.Sleep(5 * time.Second)
+		}
+		failOver := func() { // after a power cut, which skips an epoch
+			owner, _ := site.ownerAndOther("v")
+			site.crash()
+			for _, n := range those(site.nodes, func(n *simNode) bool { return n != owner }) {
+				noError(t, n.start())
+			}
+			time.Sleep(20 * time.Second)
+			noError(t, site.start())
+		}
+		upload('a')
+		restore := site.backUp(wholeMachine, site.nodes...)
+		failOver()
+		upload('b')
+		restore()
+		noError(t, site.stop())
+		site.link(bucket).cut("")
+		noError(t, site.start())
+		noError(t, d.session.reconnect(site.nodes[0]))
+		for i := range 8 { // more records than the bucket is ahead
+			noError(t, d.write(int64(i+1)*4096, bytes.Repeat([]byte{'c'}, 4096), true))
+		}
+		site.link(bucket).heal()
+		noError(t, retrySimulated(func() error { return site.reportsSetBack("v") }))
+		failOver()
+		time.Sleep(10 * time.Second)
+		noError(t, site.reportsSetBack("v"))
+	})
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cluster/internal/envelope"
+	"github.com/isergate/isergate/internal/lineage"
 )
 
 // remembered is how many commands a machine knows the outcome of.
@@ -198,7 +199,7 @@ func Restore(r io.Reader) (*Machine, error) {
 }
 
 // epochsLost is more than the takeovers of a volume that a lost majority can have decided unnoticed by the nodes that are left and by the bucket. From LevelFormat4 on, one object closes them all there; before, each costs one.
-const epochsLost = 1 << 8
+const epochsLost = lineage.RecoveryEpochs
 
 // Recovery says how a cluster goes on that has lost a majority of its voters for good. The zero value leaves it to a person who serves which volume.
 type Recovery struct {

@@ -14,6 +14,10 @@ import (
 	"github.com/zeebo/xxh3"
 )
 
+// RecoveryEpochs is the least by which a recovery from a lost quorum raises a volume's epoch. Only the
+// owner after such a jump may have missed epochs.
+const RecoveryEpochs = 1 << 8
+
 // Writer identifies the owner that opened an epoch. Zero means unknown.
 type Writer uint64
 
