@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/google/uuid"
@@ -32,4 +33,31 @@ func TestSwitchKeepsThePinOfARestoredClone(t *testing.T) {
 		noError(t, c.Drain(ctx))
 		noError(t, volumelog.CheckCopy(ctx, second.raw(), uuid.MustParse(clone.UUID), volumelog.Uploaded{}, volumelog.DepthPayloads))
 	})
+}
+
+func TestMirrorWaitChecksWhatACloneInheritsFromAPurgedVolume(t *testing.T) {
+	for _, damaged := range []bool{false, true} {
+		runWorld(t, 1, func(w *simWorld) {
+			t, ctx, s := w.t, w.t.Context(), &jobScene{simWorld: w}
+			c := s.start(1, nil)
+			d := worldDisk(s.node, api.CreateVolume{})
+			s.upload(d, 'a')
+			s.unmapped(d)
+			var data string
+			for key, body := range s.link.bucket.objects() {
+				if strings.Contains(key, "/log/") && len(body) > volumelog.HeaderBlock {
+					data = key
+				}
+			}
+			noError(t, errorOf(c.CloneVolume(ctx, "v", api.CloneVolume{Name: "c"})))
+			noError(t, c.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
+			if damaged {
+				noError(t, s.link.bucket.raw().Delete(ctx, data))
+			}
+			noError(t, errorOf(c.AddMirror(ctx, api.AddMirror{Name: "m", URL: w.newBucket("second").url})))
+			if _, err := c.WaitMirror(ctx, "m", api.WaitMirror{TimeoutSeconds: 30}); (err != nil) != damaged || damaged && !strings.Contains(err.Error(), data) {
+				t.Errorf("damaged %t: %v", damaged, err)
+			}
+		})
+	}
 }

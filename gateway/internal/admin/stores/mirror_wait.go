@@ -167,6 +167,9 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 	if err == nil {
 		err = eachEngine(ctx, complete, func(ctx context.Context, engine *cache.Volume) error {
 			_, err := buckets.CheckRecords(ctx, m.To, engine.ID())
+			if receipt, ok := m.Receipt(engine.ID()); err == nil && ok && a.mayInheritFromDeleted(engine) {
+				_, err = receipt.Check(ctx, m.To, volumelog.DepthListing)
+			}
 			return err
 		})
 	}
@@ -185,6 +188,24 @@ func (a *Service) waitMirrorHere(ctx context.Context, name string, r api.WaitMir
 		return api.Errorf(api.CodeUnavailable, "%w", err)
 	}
 	return rules.Conflict("mirror %s: %s", name, a.opt.Mirrors.Explain(m, err))
+}
+
+// mayInheritFromDeleted reports false if every ancestor that a volume needs is known to be listed.
+// The remains of a deleted one are copied as they are, and no owner knows whether they are complete.
+func (a *Service) mayInheritFromDeleted(engine *cache.Volume) bool {
+	for range engine.CloneDepth() {
+		parent, needed := engine.Origin()
+		if !needed {
+			return false
+		}
+		v := a.opt.Volumes.Get(parent.Volume)
+		if v == nil {
+			return true
+		} else if engine = v.Engine(); engine == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // checkMirrored returns an error if one of the volumes has left this node or the mirror's source.
