@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/faulty"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -74,8 +75,10 @@ func TestReplicaChecksWriters(t *testing.T) {
 	succeed(t, err)
 	defer v.cancel()
 	own, twin, other := volumelog.NewIdentity(testNode), volumelog.NewIdentity(testNode), volumelog.NewIdentity(uuid.New())
-	for i, b := range []beginning{{Node: testNode}, {Node: testNode, Nonce: own.Nonce}, {Node: testNode, Lost: true}} {
-		rec := journal.Record{Kind: journal.KindNote, Epoch: uint64(2*i + 2), LSN: uint64(i + 5)}
+	const recovered = 6 + lineage.RecoveryEpochs
+	epochs, lossy := []uint64{2, 4, 6, recovered}, beginning{Node: testNode, Lost: true}
+	for i, b := range []beginning{{Node: testNode}, {Node: testNode, Nonce: own.Nonce}, lossy, lossy} {
+		rec := journal.Record{Kind: journal.KindNote, Epoch: epochs[i], LSN: uint64(i + 5)}
 		v.noted(&note{Begin: &b}, &rec)
 		v.destage.Add([]destage.Record{{Record: rec}})
 	}
@@ -91,8 +94,9 @@ func TestReplicaChecksWriters(t *testing.T) {
 		{"an epoch that the log skips", 3, own, true},
 		{"the recorded writer", 4, own, false},
 		{"another writer on its node", 4, twin, true},
-		{"an epoch that a recovered cluster has missed", 5, other, false},
-		{"an epoch that the replica has not received yet", 7, other, false},
+		{"an epoch that a failover with lost writes skips", 5, other, true},
+		{"an epoch that a recovered cluster has missed", 7, other, false},
+		{"an epoch that the replica has not received yet", recovered + 1, other, false},
 	} {
 		if err := v.checkWriter(c.epoch, c.by); errors.Is(err, ErrSetBack) != c.foreign {
 			t.Errorf("%s: %v", c.name, err)
