@@ -4,6 +4,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -11,8 +12,9 @@ import (
 
 // An outage of a bucket under a node that only reads: metric, status, one event and one line at its begin and
 // at its end; the contract, which is about writes, is met all the time.
-func TestBucketOutageIsAnnounced(t *testing.T) {
-	t.Parallel()
+func TestBucketOutageIsAnnounced(t *testing.T) { inSimulatedTime(t, testBucketOutageIsAnnounced) }
+
+func testBucketOutageIsAnnounced(t *testing.T) {
 	cfg := testConfig(t)
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
 	var log syncBuffer
@@ -21,6 +23,7 @@ func TestBucketOutageIsAnnounced(t *testing.T) {
 		t.Fatal(err)
 	}
 	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096})
+	synctest.Wait() // a request of the volume's start must not end during or after the outage
 	bucket, err := n.buckets.Open(t.Context(), cfg.Bucket.URL)
 	if err != nil {
 		t.Fatal(err)
