@@ -90,6 +90,9 @@ func (p part) commands() []string {
 	return commands
 }
 
+// buildFlags are those of .ci/env, so that all parts share one compilation of each package.
+const buildFlags = "-trimpath -tags=netgo,osusergo -gcflags=all=-dwarf=false"
+
 // environment drops the variables that could shorten a test or give it another binary. It turns Go's
 // test cache off, so that a repeated part really runs.
 func environment() []string {
@@ -97,7 +100,7 @@ func environment() []string {
 		name, _, _ := strings.Cut(v, "=")
 		return strings.HasPrefix(name, "ISERGATE_") || slices.Contains([]string{"MAKEFLAGS", "OVERLAY", "ARCHES", "KUBERNETES"}, name)
 	})
-	return append(env, "ISERGATE_REQUIRE_ALL=1", "TESTFLAGS=-count=1", "CGO_ENABLED=0", "GOFLAGS=-trimpath -tags=netgo,osusergo")
+	return append(env, "ISERGATE_REQUIRE_ALL=1", "TESTFLAGS=-count=1", "CGO_ENABLED=0", "GOFLAGS="+buildFlags)
 }
 
 var skipLine = regexp.MustCompile(`(?m)(?:--- SKIP|^NOT RUN): (.*)`)
