@@ -122,7 +122,9 @@ func TestInputsOfTheRealParts(t *testing.T) {
 	for _, document := range []string{"README.md", "CHANGELOG.md", "docs/develop/testing.md", "docs/operate/cost.md", "cache/journal/DESIGN.md"} {
 		want(document, true, always)
 	}
-	want("docs/start/production.md", true, always+" lab-site site")
+	for _, executed := range []string{"start/production.md", "operate/clustering.md", "recover/disaster-recovery.md"} {
+		want("docs/"+executed, true, always+" lab-site site")
+	}
 	want("cache/journal/commit.go", false, "")
 	want("cache/BOUNDS.md", true, always+" soak-year")
 	want("go.mod", false, "")

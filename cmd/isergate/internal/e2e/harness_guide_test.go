@@ -8,15 +8,29 @@ import (
 	"strings"
 )
 
-const guidePage = "start/production.md"
+// The production guide, and the procedures of other pages that continue on its machines.
+const (
+	guidePage      = "start/production.md"
+	clusteringPage = "operate/clustering.md"
+	disasterPage   = "recover/disaster-recovery.md"
+
+	replaceSection = "Replace a dead node"
+	drillSection   = "Recovery drills"
+	rebuildSection = "Rebuild a lost site"
+)
 
 var assignment = regexp.MustCompile(`(?m)^([A-Z0-9_]+)=\S+$`)
 
 // guideBlocks yields the commands of a section of the manual, once for each machine that their first line names.
+// A block that names no machine shows an alternative, and is left out.
 func guideBlocks(section string) iter.Seq2[string, string] {
 	return func(yield func(machine, block string) bool) {
 		for _, block := range fenced(section, "sh") {
-			where, _, _ := strings.Cut(strings.TrimPrefix(block, "# On "), "\n")
+			rest, named := strings.CutPrefix(block, "# On ")
+			if !named {
+				continue
+			}
+			where, _, _ := strings.Cut(rest, "\n")
 			for machine := range strings.SplitSeq(where, " and ") {
 				if !yield(machine, block) {
 					return

@@ -95,13 +95,13 @@ func (s *guideSite) runSection(section string) (out string) {
 	return out
 }
 
-// rebuild loses all nodes, and runs the rest of the guide.
+// rebuild loses all nodes, and rebuilds the site as the manual says.
 func (s *guideSite) rebuild() {
 	s.run("gw1", "isergate volume wait db --level object")
 	for _, name := range guideNodes {
 		s.kill(name)
 	}
-	s.runSection(manualSection(s.t, guidePage, "Rebuild a lost site"))
+	s.runSection(manualSection(s.t, disasterPage, rebuildSection))
 	s.checkSite("dr")
 }
 

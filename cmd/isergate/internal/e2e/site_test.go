@@ -61,7 +61,7 @@ func TestReferenceSiteRuns(t *testing.T) {
 	s.during("a node is replaced", []api.ProblemCode{api.ProblemNodeDown, api.ProblemTooFewCopies}, func() {
 		s.kill("gw2")
 		s.awaitProblem(api.ProblemNodeDown)
-		s.runSection(manualSection(t, guidePage, "Replace a dead server"))
+		s.runSection(manualSection(t, clusteringPage, replaceSection))
 		s.nodes[1] = s.node("spare")
 	})
 	s.waitUntil(12 * time.Minute)
@@ -170,7 +170,7 @@ func (s *runningSite) checkData(backedUp *siteHost) {
 	}
 	s.verifyDisks(s.portals("gw1", "gw2", "gw3"))
 	s.run("gw1", "isergate mirror wait offsite --verify\nisergate recovery check\nisergate status --check")
-	mentions(s.t, s.runSection(manualSection(s.t, guidePage, "Run a recovery drill")), "The drill has passed")
+	mentions(s.t, s.runSection(manualSection(s.t, disasterPage, drillSection)), "The drill has passed")
 	s.rebuild()
 	s.verifyDisks(s.portals("dr"))
 }

@@ -8,17 +8,30 @@ import (
 )
 
 func TestProductionGuideIsShort(t *testing.T) {
-	for heading, most := range map[string]int{
-		"Install the nodes": 11, "Mount the first disk": 7, "Replace a dead server": 4, "Rebuild a lost site": 3,
-		"Run a recovery drill": 2 + 1, // and the installation
+	for _, job := range []struct {
+		page, heading string
+		commands      int
+	}{
+		{guidePage, "Install the nodes", 11},
+		{guidePage, "Mount the first disk", 7},
+		{clusteringPage, replaceSection, 4},
+		{disasterPage, drillSection, 2 + 1}, // and the installation
+		{disasterPage, rebuildSection, 3},
 	} {
-		if n := countCommands(manualSection(t, guidePage, heading)); n == 0 || n > most {
-			t.Errorf("%q takes %d commands", heading, n)
+		// With fewer, a block may have lost the line that names its machine, so that no test runs it.
+		if n := countCommands(manualSection(t, job.page, job.heading)); n != job.commands {
+			t.Errorf("%q takes %d commands, want %d", job.heading, n, job.commands)
+		}
+	}
+	for _, block := range manualBlocks(t, guidePage) {
+		if !strings.HasPrefix(block, "# On ") {
+			t.Errorf("this block names no machine:\n%s", block)
 		}
 	}
 }
 
-// Every command of the guide runs on its machine. The third node is a witness here, and a server in the other tests.
+// Every command of the guide runs on its machine, followed by a drill, a replacement and a rebuild.
+// The third node is a witness here, and a server in the other tests.
 func TestSiteLabProductionGuide(t *testing.T) {
 	l := newSiteLab(t, "gw1", "gw2", "gw3", "mon", "dr", "db1")
 	l.witness = "gw3"
@@ -28,23 +41,25 @@ func TestSiteLabProductionGuide(t *testing.T) {
 	var out string
 	for _, section := range strings.Split(page, "\n## ")[1:] {
 		heading, _, _ := strings.Cut(section, "\n")
-		switch heading {
-		case "Set up alerts": // the disk holds a file by now, which the end of the test reads
+		if heading == "Set up alerts" { // the disk holds a file by now, which the end of the test reads
 			for _, again := range setUpSections {
 				mentions(t, l.follow(guidePage, again), "Nothing was changed.")
 			}
 			l.run("db1", "[ $(grep -c /srv/db /etc/fstab) = 1 ]")
-		case "Replace a dead server":
-			l.control("cut", "gw2")
-			l.add("spare")
-		case "Rebuild a lost site":
-			l.checkReplacement()
-			l.run("gw1", "scp /etc/isergate/{ca.pem,api.token} mon:; isergate volume wait db --level object")
-			l.checkGuideSite("spare")
-			l.control("cut", "gw1", "spare", "gw3")
 		}
 		out += l.follow(guidePage, heading)
 	}
+	out += l.follow(disasterPage, drillSection)
+
+	l.control("cut", "gw2")
+	l.add("spare")
+	l.follow(clusteringPage, replaceSection)
+	l.checkReplacement()
+	l.run("gw1", "scp /etc/isergate/{ca.pem,api.token} mon:; isergate volume wait db --level object")
+	l.checkGuideSite("spare")
+
+	l.control("cut", "gw1", "spare", "gw3")
+	l.follow(disasterPage, rebuildSection)
 	mentions(t, out, "Online, ", "rules found", "The drill has passed", "https://10.0.0.1:8444")
 	if l.posts.Load() == 0 {
 		t.Error("the webhook received nothing")
