@@ -83,7 +83,7 @@ var parts = []part{
 const siteMutants = "'^(sites|theft):'"
 
 // firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
-// find little, so raise it by 100,000 for each release, and after fixing a seed that failed.
+// find little, so raise it by 100,000 for each release.
 const firstSiteSeed = 9_000_001
 
 // initLease gives the clusters of a test the lease that "isergate init" writes: config.InitLease.

@@ -215,7 +215,7 @@ func (c *cli) command() *cobra.Command {
 	)
 	root.AddCommand(c.initNode(), c.config(), c.doctor(), c.token(), c.audit(), c.operations(), c.job(), c.upgrade(), c.key(), c.snapshot(), c.cost())
 	root.AddCommand(c.problem(), c.webhook(), c.supportBundle(), c.mirror(), c.recovery(), c.standby())
-	root.AddCommand(c.host())
+	root.AddCommand(c.host(), c.demo())
 	root.Long = "isergate serves disks to hosts over iSCSI and iSER, and keeps their data in an S3 bucket.\n\n" + dailyHelp(root) + `
 "isergate serve" runs the gateway; the other commands talk to a running one: the one that
 --api names, else one that runs in ./isergate-data, else the installed service.`

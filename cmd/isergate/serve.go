@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/owner"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
@@ -152,7 +153,7 @@ func self() string {
 	if strings.Contains(os.Args[0], "/go-build") {
 		return "go run ./cmd/isergate"
 	}
-	return os.Args[0]
+	return owner.Quote(os.Args[0])
 }
 
 // clientFlags are what a command in the same directory needs to reach the socket.

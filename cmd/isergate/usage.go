@@ -18,7 +18,7 @@ var helpGroups = map[string][]struct{ title, commands string }{
 		{"Host access", "host target lun acl session"},
 		{"Monitoring", "status problem doctor events job audit dashboard webhook support-bundle"},
 		{"Administration", "init serve config cluster mirror recovery standby token upgrade"},
-		{"Tools", "dev-cluster bench decode version completion help"},
+		{"Tools", "demo dev-cluster bench decode version completion help"},
 	},
 	"isergate volume": {
 		{"Lifecycle", "create list show set resize rename delete undelete"},

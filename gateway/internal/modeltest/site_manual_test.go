@@ -243,6 +243,7 @@ func (m measurements) sections(reads siteReads) map[string]string {
 	database := m.of(refsite.Database, largeDisk, onAWS)
 	backup := size * float64(slices.Max(database.ColdBytes)) / largeDisk
 	misses, _ := reads.ofSite(onAWS)
+	noncurrent, locks := m.ofLayout(onAWS, [2]terms{recommended})
 	return map[string]string{
 		"reads": readsTable(), "misses": reads.table(),
 		"warming": fmt.Sprintf("Lists and warming add %.1f %% to the rest of the bill with egress fees, and %.1f %% without.\n",
@@ -254,8 +255,9 @@ func (m measurements) sections(reads siteReads) map[string]string {
 		"backup": fmt.Sprintf("Reading all disks once from a cold cache downloads up to %s, which costs %s with egress fees.\n", sizeText(backup), dollars(backup/gib*onAWS.prices.EgressPerGiB)),
 		"headline": fmt.Sprintf("The [reference site](docs/operate/reference-site.md) has %d disks of %s in all, with encryption, snapshots, history, Object Lock and a mirror.\n"+
 			"Extrapolated from simulations, its two buckets cost %s a month at the prices of Amazon S3, or %s without egress fees.\n"+
-			"The first figure includes %s for [cache misses](docs/operate/cost.md#cache-misses). Busier hosts, or full scans inside guests, can cost far more.\n",
-			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress), monthly(misses, onAWS)),
+			"The first figure includes %s for [cache misses](docs/operate/cost.md#cache-misses), and %s for locks and the versions that they keep.\n"+
+			"Busier hosts, or full scans inside guests, can cost far more.\n",
+			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress), monthly(misses, onAWS), monthly(locks.plus(1, noncurrent), onAWS)),
 	}
 }
 

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/demo"
+	"github.com/isergate/isergate/cmd/isergate/internal/owner"
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func (c *cli) demo() *cobra.Command {
+	steps := demo.Steps()
+	cmd := &cobra.Command{
+		Use: "demo [" + strings.Join(steps, "|") + "]", Short: "Try a failover, a revert and a rebuild on this machine",
+		Args: cobra.MaximumNArgs(1), ValidArgs: steps,
+		Long: `Run three nodes on a directory bucket, with a disk that a built-in host writes and verifies over iSER.
+It needs no root and at most 2 GiB of disk. Ctrl-C stops it and deletes its data.
+
+While it runs, take these steps from another terminal. Each ends by comparing the whole disk with what
+the host has written.
+
+  kill     kill the node that serves the disk
+  revert   overwrite part of the disk, and get it back as it was
+  rebuild  destroy all nodes, and rebuild the site from the bucket`,
+	}
+	dir := cmd.Flags().String("dir", "isergate-demo", "directory for the demo's data")
+	cmd.RunE = c.does(func(ctx context.Context, args []string) error {
+		root, err := filepath.Abs(*dir)
+		if err != nil {
+			return err
+		}
+		if len(args) > 0 {
+			if !slices.Contains(steps, args[0]) {
+				return api.Errorf(api.CodeInvalid, "unknown step %q: use one of %s", args[0], strings.Join(steps, ", "))
+			}
+			return demo.Take(ctx, root, args[0], c.stdout)
+		}
+		opt := demo.Options{Dir: root, Program: self(), Out: c.stdout, Note: c.note}
+		if cmd.Flags().Changed("dir") {
+			opt.StepFlags = " --dir " + owner.Quote(root)
+		}
+		return demo.Run(ctx, opt)
+	})
+	return cmd
+}
