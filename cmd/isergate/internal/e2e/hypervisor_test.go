@@ -104,11 +104,10 @@ func TestHypervisorTutorial(t *testing.T) {
 	t.Parallel()
 	out := newVMHost(t, freeAddress(t)).run(strings.Join(manualBlocks(t, "start/virtual-machines.md"), "\n"))
 	var got []string
-	for _, m := range regexp.MustCompile(`(unit:\S+)|disk holds: (.*)|Images are (identical)`).FindAllStringSubmatch(out, -1) {
+	for _, m := range regexp.MustCompile(`disk holds: (.*)|Images are (identical)`).FindAllStringSubmatch(out, -1) {
 		got = append(got, strings.Join(m[1:], ""))
 	}
 	want := []string{
-		"unit:0:0:0", "unit:0:0:1", "unit:0:0:2",
 		"golden image", "guest 0", "golden image", "guest 1", "golden image", "guest 2",
 		"guest 0", "good state", "failed update",
 		"good state", // rolled back

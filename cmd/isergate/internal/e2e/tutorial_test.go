@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -48,10 +49,10 @@ func runManual(t *testing.T, dir, script string, env ...string) string {
 	return string(out)
 }
 
-// The tutorial's commands run as written, apart from the build step and the port.
+// The tutorial's commands run as written, apart from the build step and the port, and print what it shows.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	need(t, "bash", "iscsi-inq", "qemu-img", "qemu-io")
+	need(t, "bash", "qemu-img", "qemu-io")
 	text, err := os.ReadFile(repoRoot + "/docs/start/getting-started.md")
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +61,8 @@ func TestTutorial(t *testing.T) {
 	if len(blocks) < 6 || !strings.Contains(blocks[0], "go build") {
 		t.Fatalf("the tutorial has %d blocks and begins with %q", len(blocks), blocks[0])
 	}
-	script := strings.ReplaceAll(strings.Join(blocks[1:], "\n"), "127.0.0.1:3260", freeAddress(t))
+	portal := freeAddress(t)
+	script := strings.ReplaceAll(strings.Join(blocks[1:], "\n"), "127.0.0.1:3260", portal)
 
 	dir, err := os.MkdirTemp("", "isergate-tutorial-")
 	if err != nil {
@@ -68,9 +70,16 @@ func TestTutorial(t *testing.T) {
 	}
 	defer os.RemoveAll(dir)
 	out := runManual(t, dir, script)
-	for _, want := range []string{"A write is acknowledged when it is in the object store", "Restored to", "read 1048576/1048576", "All acknowledged writes are in the bucket"} {
-		if !strings.Contains(out, want) {
+	shown := strings.Join(fenced(string(text), "text"), "")
+	for line := range strings.Lines(strings.ReplaceAll(shown, "127.0.0.1:3260", portal)) {
+		if want := withoutVariation(line); !strings.Contains(withoutVariation(out), want) {
 			t.Errorf("missing %q in\n%s", want, out)
 		}
 	}
+	mentions(t, out, "Images are identical.", "All acknowledged writes are in the bucket")
+}
+
+// withoutVariation removes the UUIDs and the alignment from a command's output.
+func withoutVariation(output string) string {
+	return strings.Join(strings.Fields(regexp.MustCompile(`\([0-9a-f-]{36}\)`).ReplaceAllString(output, "")), " ")
 }
