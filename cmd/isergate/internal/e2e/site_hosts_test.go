@@ -71,7 +71,7 @@ func createHosts(t *testing.T, nodes []*gatewayProcess, portals []string) []*sit
 			g.run("host", "add", host, h.initiator)
 		}
 		create := func(name string) {
-			g.run("volume", "create", name, "--size", fmt.Sprint(h.kind.mib, "MiB"), "--host", host, "--encrypt")
+			g.run("volume", "create", name, "--size", fmt.Sprint(h.kind.mib, "MiB"), "--host", host)
 		}
 		attach := func(name string) *siteDisk {
 			d := new(siteDisk)
@@ -94,6 +94,9 @@ func createHosts(t *testing.T, nodes []*gatewayProcess, portals []string) []*sit
 				create(name)
 			}
 			g.run("volume", "set", name, "--protect")
+			if !g.show(name).Encoding.Encrypted {
+				t.Errorf("%s is not encrypted, although the site encrypts by default", name)
+			}
 			d := attach(name)
 			if h.disks = append(h.disks, d); h.kind.name != clonedDisk.name {
 				d.fill(t, h, rng, nil)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,8 +25,9 @@ var outageProblems = []api.ProblemCode{api.ProblemBucketUnreachable, api.Problem
 type runningSite struct {
 	*guideSite
 	*siteWatch
-	t     *testing.T
-	hosts []*siteHost
+	t      *testing.T
+	hosts  []*siteHost
+	guests []*siteGuest
 }
 
 // The reference site runs for 25 minutes, through one fault after another. docs/develop/testing.md
@@ -41,6 +43,8 @@ func TestReferenceSiteRuns(t *testing.T) {
 	defer load.stop()
 
 	s.begin()
+	s.waitUntil(time.Minute)
+	s.during("guests start on a cold cache", nil, s.startGuestsCold)
 	s.waitUntil(2 * time.Minute)
 	s.during("a host becomes slow", nil, func() {
 		slow.link.throttle()
@@ -55,24 +59,31 @@ func TestReferenceSiteRuns(t *testing.T) {
 			s.must(d.history.Crash())
 		}
 	})
+	s.waitUntil(5 * time.Minute)
+	s.during("settings and the S3 key change", nil, s.changeSettings)
 
-	s.waitUntil(8 * time.Minute)
+	s.waitUntil(max(8*time.Minute, s.elapsed()+time.Minute))
 	before := s.usageOfLast(3 * time.Minute)
 	s.during("a node is replaced", []api.ProblemCode{api.ProblemNodeDown, api.ProblemTooFewCopies}, func() {
 		s.kill("gw2")
+		s.nodes = slices.Delete(s.nodes, 1, 2)
 		s.awaitProblem(api.ProblemNodeDown)
+		s.step("guests start again", func() { s.restartGuests("after the failover", "gw1", "gw3") })
 		s.runSection(manualSection(t, clusteringPage, replaceSection))
-		s.nodes[1] = s.node("spare")
+		s.nodes = slices.Insert(s.nodes, 1, s.node("spare"))
+		s.checkSettings("spare")
 	})
 	s.waitUntil(12 * time.Minute)
 	s.during("the bucket is away", outageProblems, func() {
 		s.must(s.store.Suspend())
+		defer func() { s.must(s.store.Resume()) }()
 		s.waitUntil(s.elapsed() + time.Minute)
 		s.awaitProblem(api.ProblemBucketUnreachable)
-		s.must(s.store.Resume())
 	})
 	s.waitUntil(15 * time.Minute)
 	s.during("an incremental backup runs", nil, func() { s.backUp(files) })
+	s.waitUntil(16 * time.Minute)
+	s.during("all disks sync slowly", slowDiskProblems, func() { s.slowDownSyncs(time.Minute) })
 
 	s.waitUntil(max(21*time.Minute, s.elapsed()+3*time.Minute))
 	after := s.usageOfLast(3 * time.Minute)
@@ -81,8 +92,28 @@ func TestReferenceSiteRuns(t *testing.T) {
 	load.stop()
 	s.end()
 	t.Logf("campaign: %s\n%s", load.summary(), s.report())
-	s.checkWork()
+	s.step("background work", s.checkWork)
 	s.checkData(files)
+}
+
+// step runs a part of the test as a subtest, so that the run continues after a fatal error in it.
+func (s *runningSite) step(name string, part func()) {
+	reportTo := func(t *testing.T) {
+		s.t, s.guideSite.t = t, t
+		for _, g := range s.nodes {
+			g.t = t
+		}
+	}
+	defer reportTo(s.t)
+	s.t.Run(name, func(t *testing.T) {
+		reportTo(t)
+		part()
+	})
+}
+
+// during runs a fault as a step, in a phase of its own.
+func (s *runningSite) during(name string, allowed []api.ProblemCode, fault func()) {
+	s.runPhase(name, allowed, func() { s.step(name, fault) })
 }
 
 func (s *runningSite) must(err error) {
@@ -109,6 +140,8 @@ func setUpSite(t *testing.T) *runningSite {
 	watch := newSiteWatch(t)
 	s := &runningSite{guideSite: newGuideSite(t, watch.webhook), siteWatch: watch, t: t}
 	s.nodes = []*gatewayProcess{s.node("gw1"), s.node("gw2"), s.node("gw3")}
+	s.giveOwnDisks()
+	s.useFirstKey()
 	s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1))
 	s.runSection(manualSection(t, guidePage, "Mount the first disk"))
 	s.runSection(strings.Replace(manualSection(t, guidePage, "Keep history"), "--history 24h --keep-hourly 48 --keep-daily 14", "--history 5min --every 5min --keep 2", 1))
@@ -119,6 +152,8 @@ func setUpSite(t *testing.T) *runningSite {
 	add := strings.NewReplacer("URL", "'"+offsite.URL("offsite", "site1")+"'", "FILE", "offsite.env --delete-after 3min")
 	s.run("gw1", add.Replace(quotedCommand(t, guidePage, "Add a second bucket and site", "isergate mirror add")))
 
+	// The guests come first, so that the hosts' disks displace them from the journals and caches.
+	s.guests = []*siteGuest{s.importGuest("debian-boot", 1), s.importGuest("postgresql-recovery", 2)}
 	s.hosts = createHosts(t, s.nodes, s.portals("gw1", "gw2", "gw3"))
 	s.run("gw1", quotedCommand(t, guidePage, "Add a second bucket and site", "isergate mirror wait"))
 	return s
@@ -133,7 +168,7 @@ func (s *runningSite) backUp(h *siteHost) {
 
 func (s *runningSite) sessionsOf(h *siteHost) (n int) {
 	var sessions []api.Session
-	s.nodes[0].json(&sessions, "cluster", "sessions")
+	s.nodes[0].json(&sessions, "session", "list", "--local=false")
 	for _, session := range sessions {
 		if session.Initiator == h.initiator {
 			n++
@@ -163,16 +198,24 @@ func (s *runningSite) checkWork() {
 // checkData compares every copy of the disks with what the hosts have written: the backups, the
 // running site, and a site that is rebuilt from the bucket.
 func (s *runningSite) checkData(backedUp *siteHost) {
-	s.backUp(backedUp)
-	for _, d := range backedUp.disks {
-		s.run("gw3", fmt.Sprintf(`qemu-img convert -O raw "%[1]s/$(cat %[1]s/latest).qcow2" backup.raw`, d.Volume))
-		d.verifyImage(s.t, s.dir+"/gw3/backup.raw")
+	s.step("backups", func() {
+		s.backUp(backedUp)
+		for _, d := range backedUp.disks {
+			s.run("gw3", fmt.Sprintf(`qemu-img convert -O raw "%[1]s/$(cat %[1]s/latest).qcow2" backup.raw`, d.Volume))
+			d.verifyImage(s.t, s.dir+"/gw3/backup.raw")
+		}
+	})
+	s.step("running site", func() { s.verifyDisks(s.portals("gw1", "gw2", "gw3")) })
+	for _, check := range []string{"mirror wait offsite --verify", "recovery check", "status --check"} {
+		s.step(check, func() { s.run("gw1", "isergate "+check) })
 	}
-	s.verifyDisks(s.portals("gw1", "gw2", "gw3"))
-	s.run("gw1", "isergate mirror wait offsite --verify\nisergate recovery check\nisergate status --check")
-	mentions(s.t, s.runSection(manualSection(s.t, disasterPage, drillSection)), "The drill has passed")
+	s.step("drill", func() {
+		mentions(s.t, s.runSection(manualSection(s.t, disasterPage, drillSection)), "The drill has passed")
+	})
 	s.rebuild()
-	s.verifyDisks(s.portals("dr"))
+	s.step("rebuilt settings", func() { s.checkSettings("dr") })
+	s.step("rebuilt guests", func() { s.restartGuests("after the rebuild", "dr") })
+	s.step("rebuilt site", func() { s.verifyDisks(s.portals("dr")) })
 }
 
 func (s *runningSite) verifyDisks(portals []string) {

@@ -24,11 +24,14 @@ type siteWatch struct {
 	nodes   []*gatewayProcess
 	began   time.Time
 	samples []usageSample
+	stuck   []string // IDs of problems that have failed the test by staying open
 
 	mu     sync.Mutex
 	phase  *sitePhase
 	phases []*sitePhase // the first is the time without a new fault
 	open   map[string]api.Problem
+	// testAuthorization is the Authorization header of the last test message.
+	testAuthorization string
 }
 
 // sitePhase lasts from a fault until its problems have closed.
@@ -60,6 +63,10 @@ func newSiteWatch(t *testing.T) *siteWatch {
 		}
 		if err := json.NewDecoder(r.Body).Decode(&message); err != nil {
 			t.Error(err)
+		}
+		if message.Event == "test" {
+			w.locked(func() { w.testAuthorization = r.Header.Get("Authorization") })
+			return
 		}
 		w.noteProblem(message.Event, message.Problem)
 	}))
@@ -121,8 +128,8 @@ func (w *siteWatch) end() {
 
 func (w *siteWatch) elapsed() time.Duration { return time.Since(w.began).Round(time.Second) }
 
-// during runs a fault, which may open the allowed problems, and waits until all have closed.
-func (w *siteWatch) during(name string, allowed []api.ProblemCode, fault func()) {
+// runPhase runs a fault, which may open the allowed problems, and waits until all have closed.
+func (w *siteWatch) runPhase(name string, allowed []api.ProblemCode, fault func()) {
 	phase, began := &sitePhase{name: name, allowed: allowed}, time.Now()
 	w.locked(func() { w.phase, w.phases = phase, append(w.phases, phase) })
 	w.test.Logf("after %v, %s", w.elapsed(), name)
@@ -131,11 +138,13 @@ func (w *siteWatch) during(name string, allowed []api.ProblemCode, fault func())
 	w.locked(func() { w.phase, phase.took = w.phases[0], time.Since(began) })
 }
 
+// await fails the test after ten minutes, and lets it continue.
 func (w *siteWatch) await(what string, is func() bool) {
 	w.test.Helper()
 	for end := time.Now().Add(10 * time.Minute); !is(); time.Sleep(time.Second) {
 		if time.Now().After(end) {
-			w.test.Fatalf("timed out waiting until %s:\n%s", what, w.nodes[0].try("problem", "list").stdout)
+			w.test.Errorf("timed out waiting until %s:\n%s", what, w.nodes[0].try("problem", "list").stdout)
+			return
 		}
 	}
 }
@@ -147,12 +156,21 @@ func (w *siteWatch) awaitProblem(code api.ProblemCode) {
 	})
 }
 
-// awaitHealth waits until no node lists a problem, and the webhook has been told so.
+// awaitHealth waits until no node lists a problem, and the webhook has been told so. A problem
+// that stays open delays only one call.
 func (w *siteWatch) awaitHealth() {
-	w.await("all problems have closed", func() (closed bool) {
-		w.locked(func() { closed = len(w.open) == 0 })
-		return closed && !slices.ContainsFunc(w.nodes, func(g *gatewayProcess) bool { return len(problemsAt(g)) > 0 })
+	var open []string
+	w.await("all problems have closed", func() bool {
+		w.locked(func() { open = slices.Collect(maps.Keys(w.open)) })
+		for _, g := range w.nodes {
+			for _, p := range problemsAt(g) {
+				open = append(open, p.ID)
+			}
+		}
+		open = slices.DeleteFunc(open, func(id string) bool { return slices.Contains(w.stuck, id) })
+		return len(open) == 0
 	})
+	w.stuck = append(w.stuck, open...)
 }
 
 func problemsAt(g *gatewayProcess) []api.Problem {
@@ -172,7 +190,7 @@ func (w *siteWatch) waitUntil(elapsed time.Duration) {
 				line, _, _ := strings.Cut(rest, "\n")
 				value, err := strconv.ParseFloat(line, 64)
 				if err != nil {
-					w.test.Fatalf("%s: %v", name, err)
+					g.t.Fatalf("%s: %v", name, err)
 				}
 				sum[name] += value
 			}
@@ -191,11 +209,12 @@ func (w *siteWatch) usageOfLast(d time.Duration) usage {
 				values = append(values, s.usage[name])
 			}
 		}
-		slices.Sort(values)
-		medians[name] = values[len(values)/2]
+		medians[name] = medianOf(values)
 	}
 	return medians
 }
+
+func medianOf(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
 
 // checkUsage compares the end of the run with the minutes before it. Goroutines and descriptors are
 // also compared with an early time, when the caches in memory are still filling.
