@@ -68,7 +68,12 @@ func Run(ctx context.Context, opt Options) error {
 		return err
 	}
 	defer dir.release()
-	s := &site{Options: opt, data: dir.data(), host: newHost()}
+	port, reservation, err := devcluster.ReservePorts(nodeCount)
+	if err != nil {
+		return err
+	}
+	defer reservation.Close()
+	s := &site{Options: opt, data: dir.data(), port: port, host: newHost()}
 	if err := s.run(ctx); ctx.Err() == nil {
 		return fmt.Errorf("the demo has stopped: %w\nits logs are in %s until the next run", err, s.data)
 	}
@@ -113,16 +118,13 @@ func (s *site) configFile() string { return filepath.Join(s.data, "isergate.yaml
 // first returns the node that takes the commands and has the dashboard. No failover involves it.
 func (s *site) first() *devcluster.Node { return s.cluster.Nodes[0] }
 
-func (s *site) setUp(ctx context.Context) (err error) {
+func (s *site) setUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
 	fmt.Fprintln(s.Out, "Starting three nodes, and filling a disk...")
-	if s.port, err = devcluster.FreePort(nodeCount); err != nil {
-		return err
-	}
 	var key [32]byte
 	rand.Read(key[:])
-	err = cmp.Or(
+	err := cmp.Or(
 		os.WriteFile(s.keyFile(), fmt.Appendf(nil, "%x\n", key), 0o600),
 		os.WriteFile(s.configFile(), fmt.Appendf(nil, nodeConfig, config.InitLease, s.keyFile()), 0o600))
 	if err != nil {

@@ -2,20 +2,28 @@ package devcluster
 
 import (
 	"fmt"
-	"math/rand/v2"
+	"io"
 	"net"
 )
 
-// FreePort returns a value for Options.Port at which all ports of the nodes are free. They lie below
-// the ephemeral range, so that no outgoing connection takes one while its node is down.
-func FreePort(nodes int) (port int, err error) {
-	const lowest, choices = 6100, 1300
-	for _, offset := range rand.Perm(choices) {
-		if err = tryPorts(lowest+offset, nodes); err == nil {
-			return lowest + offset, nil
+// ReservePorts returns a value for Options.Port at which the ports of up to ten nodes are free.
+//
+// A port is not bound while its node is down. So the ports lie below the range of outgoing
+// connections, and an abstract socket keeps other callers away until the reservation is closed.
+func ReservePorts(nodes int) (port int, reservation io.Closer, err error) {
+	const lowest, end = 6200, 7600
+	for base := lowest; base < end; base += 2 * ClusterPorts {
+		for port = base; port < base+ClusterPorts; port += 10 {
+			if reservation, err = net.Listen("unix", fmt.Sprint("@isergate-ports-", port)); err != nil {
+				continue
+			}
+			if err = tryPorts(port, nodes); err == nil {
+				return port, reservation, nil
+			}
+			reservation.Close()
 		}
 	}
-	return 0, fmt.Errorf("no free ports between %d and %d: %w", lowest, lowest+choices+ClusterPorts, err)
+	return 0, nil, fmt.Errorf("no free ports between %d and %d: %w", lowest, end, err)
 }
 
 func tryPorts(first, nodes int) error {
