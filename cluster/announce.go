@@ -10,7 +10,7 @@ import (
 
 // announcer is Raft's transport, which also tells a follower as soon as its entries are committed.
 // Raft itself sends the commit index only with the next entries, or after 50 to 100 ms.
-// It records the replies for confirmLeader. Pipelining is off, so it sees all of them.
+// It records the replies for confirmLeader and transfer. Pipelining is off, so it sees all of them.
 type announcer struct {
 	*raft.NetworkTransport
 	e *engine
@@ -26,6 +26,9 @@ func (t announcer) AppendEntries(id raft.ServerID, target raft.ServerAddress, re
 	}
 	if err == nil && response.Term == request.Term {
 		t.e.confirmed.record(id, confirmation{number, request.Term})
+	}
+	if err == nil && response.Success {
+		t.e.transfers.accepted(id, request)
 	}
 	if err != nil || !response.Success || len(request.Entries) == 0 || !t.e.running.Load() {
 		return err

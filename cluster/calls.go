@@ -181,17 +181,14 @@ func (m *Member) yield(ctx context.Context, text []byte) answer {
 		return answer{}
 	}
 	servers := e.raft.GetConfiguration().Configuration().Servers
-	i := slices.IndexFunc(servers, func(x raft.Server) bool {
-		return x.Suffrage == raft.Voter && string(x.Address) != m.node.String() && (to == uuid.Nil || string(x.Address) == to.String())
+	candidates := slices.DeleteFunc(slices.Clone(servers), func(x raft.Server) bool {
+		wanted := to == uuid.Nil || nodeOf(x) == to
+		return x.Suffrage != raft.Voter || nodeOf(x) == m.node || !wanted
 	})
-	if i < 0 {
+	if len(candidates) == 0 {
 		return answer{Refusal: "cluster: refused: the node is not a voter, or is the only voter"}
 	}
-	ask := e.raft.LeadershipTransfer
-	if to != uuid.Nil {
-		ask = func() raft.Future { return e.raft.LeadershipTransferToServer(servers[i].ID, servers[i].Address) }
-	}
-	if err := await(ctx, ask); err != nil {
+	if err := await(ctx, func() raft.Future { return e.transfer(candidates...) }); err != nil {
 		return answer{Later: err.Error()}
 	}
 	return answer{}

@@ -63,6 +63,7 @@ type engine struct {
 
 	committed atomic.Pointer[committedServers]
 	confirmed confirmations
+	transfers transfers
 
 	ctx    context.Context
 	cancel context.CancelFunc

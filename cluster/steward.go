@@ -268,7 +268,7 @@ func (e *engine) change(how change, x raft.Server) raft.Future {
 	case remove:
 		return e.raft.RemoveServer(x.ID, 0, wait)
 	}
-	return e.raft.LeadershipTransferToServer(x.ID, x.Address)
+	return e.transfer(x)
 }
 
 var errNothing = errors.New("nothing to do")
