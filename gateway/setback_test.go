@@ -145,7 +145,10 @@ func TestSilentBucketDoesNotBlockAStart(t *testing.T) {
 
 // The owner starts before the only other in-sync node. Only that node can tell whether writes are lost.
 func TestUnverifiedStartReportsALoss(t *testing.T) {
-	for _, c := range []struct{ setBack, movedOn bool }{{true, false}, {true, true}, {false, true}} {
+	for _, c := range []struct{ setBack, movedOn, newEpoch, idle bool }{
+		{setBack: true}, {setBack: true, movedOn: true}, {movedOn: true},
+		{setBack: true, newEpoch: true}, {setBack: true, newEpoch: true, idle: true}, // it lacks only a fence record if idle
+	} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			runWorld(t, 1, func(w *simWorld) {
 				t := w.t
@@ -156,7 +159,14 @@ func TestUnverifiedStartReportsALoss(t *testing.T) {
 				time.Sleep(8 * time.Second)
 				d.mustHoldAt(owner, 'a')
 				restore := site.backUp(journalDisk, nodes[:either(c.setBack, 1, 0)]...)
-				d.mustFill('b')
+				if !c.idle {
+					d.mustFill('b')
+				}
+				if c.newEpoch {
+					site.crash()
+					noError(t, errors.Join(owner.start(), intact.start()))
+					time.Sleep(15 * time.Second)
+				}
 				restore()
 				link.heal()
 				for range either(c.movedOn, 2, 1) { // the second start is verified
@@ -171,7 +181,8 @@ func TestUnverifiedStartReportsALoss(t *testing.T) {
 				noError(t, intact.start())
 				noError(t, retrySimulated(site.redundant))
 				time.Sleep(15 * time.Second)
-				if err := site.reports("writes_lost", "v"); (err == nil) != c.setBack || !strings.Contains(w.logs(), "serving it unverified") {
+				lost := c.setBack && !c.idle
+				if err := site.reports("writes_lost", "v"); (err == nil) != lost || !strings.Contains(w.logs(), "serving it unverified") {
 					t.Fatalf("%v\n%s", err, w.logs())
 				}
 			})

@@ -152,6 +152,11 @@ func (l *Log) sum(at LSN) uint32 {
 
 func (l *Log) epoch(at LSN) Epoch { return epochAt(l.spans, at) }
 
+// isFence reports whether the log holds a fence record at an LSN.
+func (l *Log) isFence(at LSN) bool {
+	return at > l.base && l.epoch(at) != l.epoch(at-1) && l.sum(at) == 0
+}
+
 func (l *Log) lineage() Lineage { return Lineage{l.base, slices.Clone(l.spans)} }
 
 // common returns the last LSN up to which the log and that of an owner are the same. If that is below the owner's Base, the owner's journal

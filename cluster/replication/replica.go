@@ -62,7 +62,7 @@ func (n *Node) connect() {
 	}
 	switch at := log.common(owner); {
 	case at < owner.Base && log.End() > 0: // from here on nobody counts on what the node has
-		n.out.Cut = Cut{n.tail(), r.hello.Epoch}
+		n.out.Cut = n.cutFor(r.hello.Epoch)
 		n.state.Incarnation = n.state.Incarnation.next()
 		n.state.Log = Log{}
 		if n.cfg.Version != 0 {
@@ -79,7 +79,7 @@ func (n *Node) connect() {
 		n.halt("epoch %d of node %v continues from LSN %d, and %d was committed", r.hello.Epoch, r.hello.From, at, n.committed)
 		return
 	case at < log.End():
-		n.out.Cut = Cut{n.tail(), r.hello.Epoch}
+		n.out.Cut = n.cutFor(r.hello.Epoch)
 		log.cut(at)
 		n.synced = min(n.synced, at)
 		for i := range n.unsynced {

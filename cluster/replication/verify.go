@@ -37,6 +37,18 @@ func (n *Node) tail() Tail {
 type Cut struct {
 	Tail Tail  // of the log before
 	For  Epoch // of the owner that it follows
+	// SameData lists the earlier records that only fence records follow. A log that ends at one of
+	// them lacks no write.
+	SameData []Tail
+}
+
+// cutFor describes the log before it is cut for the owner of an epoch.
+func (n *Node) cutFor(e Epoch) Cut {
+	c, log := Cut{Tail: n.tail(), For: e}, &n.state.Log
+	for at := log.End(); log.isFence(at); at-- {
+		c.SameData = append(c.SameData, Tail{log.epoch(at - 1), at - 1})
+	}
+	return c
 }
 
 // UnverifiedStart describes an owner that goes on although too few in-sync peers have confirmed its

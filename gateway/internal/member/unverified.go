@@ -118,6 +118,9 @@ func (w *lossWatch) judgeCuts() {
 	w.cuts = slices.DeleteFunc(w.cuts, func(cut replication.Cut) bool {
 		c := w.m.Raft.State().Configuration(w.volume) // first: a start is recorded before its epoch
 		for _, start := range w.starts() {
+			if slices.Contains(cut.SameData, start.Tail) {
+				continue
+			}
 			if start.Lacks(cut.Tail) {
 				w.local.ReportCut(fmt.Sprintf("the volume continued from LSN %d while node %s was absent, which held writes up to LSN %d: "+
 					"they had been acknowledged if another node started from an earlier disk", start.Tail.LSN, w.m.Raft.ID(), cut.Tail.LSN))
