@@ -42,6 +42,16 @@ func (t simTurn) mirrorExcuse() string {
 	return ""
 }
 
+// snapshotExcuse allows for a mirror that has copied a damaged snapshot with a volume whose later writes
+// made it whole. The snapshots that were readable at the restore must stay so: checkCopy reads them.
+func (t simTurn) snapshotExcuse() string {
+	damagedSource := func(c *modelCopy) bool { return c.damaged && c.bucket != t.c.bucket }
+	if earlier := t.c.copies[:slices.Index(t.c.copies, t.c)]; slices.ContainsFunc(earlier, damagedSource) {
+		return "restored from the mirror of a damaged bucket"
+	}
+	return t.volumeExcuse()
+}
+
 // siteExcuse returns the first excuse of any volume or its mirror.
 func (t simTurn) siteExcuse() (excuse string) {
 	for _, t.c = range t.site.copies {
@@ -72,6 +82,10 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return "promoted without a mirror"
 	case strings.HasSuffix(p.ID, ":unmirrored") && slices.ContainsFunc(t.site.copies, livesInMirror):
 		return "restored in the mirror"
+	case p.ID == "bucket_damaged:snapshots":
+		return ofVolumes(simTurn.snapshotExcuse)
+	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesDamagedOrphan(p):
+		return "deleted, and damaged in its bucket"
 	}
 	switch p.Code {
 	case api.ProblemSiteTakenOver, api.ProblemStandbyBehind, api.ProblemStandbyNotReady:
@@ -82,4 +96,17 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return ofVolumes(simTurn.mirrorExcuse)
 	}
 	return ofVolumes(simTurn.volumeExcuse)
+}
+
+// namesDamagedOrphan reports whether a problem is about the damaged source of a volume that the site
+// no longer lists, and the model knows of that damage.
+func (t simTurn) namesDamagedOrphan(p api.Problem) bool {
+	for _, m := range t.site.state.Mirrors {
+		if strings.HasSuffix(p.ID, ":"+m.Name) && strings.Contains(p.Detail, "the source is damaged") {
+			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
+				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && v.restsOnDamage(t.bucketAt(m.Source))
+			})
+		}
+	}
+	return false
 }
