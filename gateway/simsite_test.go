@@ -53,6 +53,7 @@ func runWorld(t *testing.T, seed uint64, test func(w *simWorld)) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // faster, and repeats a seed more closely
 	emptyPools()
 	defer emptyPools()
+	tuneForCampaign()
 	var clock atomic.Int64
 	defer watchForStall(t.Name(), &clock)()
 	synctest.Test(t, func(t *testing.T) {

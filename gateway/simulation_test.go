@@ -28,6 +28,7 @@ const (
 // them with a model, and demands progress once the faults have ended. See TESTING.md.
 func TestSimulation(t *testing.T) {
 	first, last := testtier.Seeds(t, 4, 12, 3000)
+	keepFilesInMemory(t)
 	counts := map[string]int{}
 	for seed := first; seed <= last; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { simulate(t, seed, counts) })

@@ -52,7 +52,11 @@ func (a *Agreed) view() State {
 func (a *Agreed) current() (*meta.State, State) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if s := a.m.State(); s != a.of {
+	switch s := a.m.State(); {
+	case s == a.of:
+	case a.latest.frozen != nil && onlyLeasesDiffer(a.of, s):
+		a.of, a.latest = s, a.latest.republish(a.read(s, a.of, a.latest.State))
+	default:
 		a.latest.verify()
 		a.of, a.latest = s, publish(a.read(s, a.of, a.latest.State))
 		a.verifyRead()

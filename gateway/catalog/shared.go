@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/internal/invariants"
 )
 
@@ -52,6 +54,7 @@ func Refresh(store Store) error {
 type published struct {
 	State
 	frozen []byte // its encoding, with which tests detect a modification; nil outside tests
+	reused int    // how many earlier states had the same encoding
 }
 
 // maxFrozen keeps the detection out of tests that count the work of large catalogues.
@@ -71,7 +74,27 @@ func publish(s State) *published {
 	return p
 }
 
+// verifyEvery is the number of lease renewals after which tests encode an unchanged state again.
+const verifyEvery = 32
+
+// republish is publish in tests, for a state that must equal p's except for its revision. It keeps
+// the encoding, so a later verify still finds a modification of either state.
+func (p *published) republish(s State) *published {
+	next := &published{State: s, frozen: p.frozen, reused: p.reused + 1}
+	if next.reused%verifyEvery == 0 {
+		next.verify()
+	}
+	return next
+}
+
+func onlyLeasesDiffer(a, b *meta.State) bool {
+	renewed := *b
+	renewed.Index, renewed.Leases = a.Index, a.Leases
+	return reflect.DeepEqual(a, &renewed)
+}
+
 func freeze(s State) []byte {
+	s.Revision = 0
 	text, _ := json.Marshal(s) // a state that does not encode is never stored
 	return text
 }

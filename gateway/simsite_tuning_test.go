@@ -1,0 +1,59 @@
+package gateway
+
+import (
+	"os"
+	"runtime"
+	"sync"
+	"syscall"
+	"testing"
+)
+
+// These settings save real time, and change nothing that a simulated gateway can observe.
+
+// keepFilesInMemory puts the test's temporary directories on tmpfs, unless the user has chosen a place.
+// Each lease renewal syncs three Raft logs, and a simulated crash does not depend on those syncs.
+func keepFilesInMemory(t *testing.T) {
+	const tmpfs, needed = "/dev/shm", 1 << 30
+	var fs syscall.Statfs_t
+	if os.Getenv("TMPDIR") != "" || syscall.Statfs(tmpfs, &fs) != nil || fs.Bavail*uint64(fs.Bsize) < needed {
+		return
+	}
+	if dir, err := os.MkdirTemp(tmpfs, "isergate-sim-"); err == nil {
+		t.Cleanup(func() { noError(t, os.RemoveAll(dir)) })
+		t.Setenv("TMPDIR", dir)
+	}
+}
+
+// tuneForCampaign prepares the runtime for a seed during which no garbage is collected.
+func tuneForCampaign() {
+	if os.Getenv("GOGC") == "off" {
+		useHugePages()
+		startWithLargeStacks()
+	}
+}
+
+// useHugePages marks the addresses that the heap will use after the next collection. It touches no memory.
+var useHugePages = sync.OnceFunc(func() {
+	_ = syscall.Madvise(make([]byte, 3<<29), syscall.MADV_HUGEPAGE) // without them, seeds are only slower
+	runtime.GC()
+})
+
+// startWithLargeStacks spares short-lived goroutines the repeated growth of their stacks. Go sizes
+// new stacks by the average that the last collection has seen.
+func startWithLargeStacks() {
+	var parked, ended sync.WaitGroup
+	release := make(chan struct{})
+	for range 4 * runtime.NumGoroutine() {
+		parked.Add(1)
+		ended.Go(func() {
+			var frame [28 << 10]byte
+			parked.Done()
+			<-release
+			runtime.KeepAlive(&frame)
+		})
+	}
+	parked.Wait()
+	runtime.GC()
+	close(release)
+	ended.Wait()
+}
