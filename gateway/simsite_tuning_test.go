@@ -3,6 +3,7 @@ package gateway
 import (
 	"os"
 	"runtime"
+	"runtime/debug"
 	"sync"
 	"syscall"
 	"testing"
@@ -32,10 +33,13 @@ func tuneForCampaign() {
 	}
 }
 
-// useHugePages marks the addresses that the heap will use after the next collection. It touches no memory.
+// useHugePages marks the addresses that the heap will use next. It allocates them in pieces, because
+// Go zeroes the whole of an allocation that overlaps used memory, which would map it in small pages.
 var useHugePages = sync.OnceFunc(func() {
-	_ = syscall.Madvise(make([]byte, 3<<29), syscall.MADV_HUGEPAGE) // without them, seeds are only slower
-	runtime.GC()
+	for range 40 {
+		_ = syscall.Madvise(make([]byte, 64<<20), syscall.MADV_HUGEPAGE) // without them, seeds are only slower
+	}
+	debug.FreeOSMemory()
 })
 
 // startWithLargeStacks spares short-lived goroutines the repeated growth of their stacks. Go sizes
