@@ -205,12 +205,16 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 		}
 	}
 	if unknown := switchover.UnknownVolumes(ctx, b, r.AsSite(), &catalog.State{}); len(unknown) > 0 {
-		missing, err := unrecorded(ctx, b, ring, r)
+		missing, replaced, err := unrecorded(ctx, b, ring, r)
 		if err != nil {
 			out.Obstacles = append(out.Obstacles, "cannot tell whether the site's record is current: "+buckets.Advised(err).Error())
 		}
 		for _, v := range missing {
 			unknown = slices.DeleteFunc(unknown, func(text string) bool { return strings.Contains(text, v.ID.String()) })
+			if replaced {
+				out.Warnings = append(out.Warnings, "volume "+v.Name+" is newer than the record that the drill has read: repeat the drill to check it too")
+				continue
+			}
 			out.Obstacles = append(out.Obstacles, fmt.Sprintf(`the site's record is older than volume %s, so a rebuild would lack `+
 				`its hosts and other recent changes: run "isergate recovery check" at the site`, v.Name))
 		}
@@ -220,20 +224,17 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 	return out
 }
 
-// unrecorded returns the volumes that show a record to be outdated, unless the site replaces it meanwhile.
-func unrecorded(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, r *standby.Record) ([]standby.Volume, error) {
-	missing, err := r.Unrecorded(ctx, b, nil)
-	if len(missing) == 0 {
-		return nil, err
+// unrecorded returns the volumes that show a record to be outdated, and whether the site has replaced
+// it meanwhile.
+func unrecorded(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, r *standby.Record) (missing []standby.Volume, replaced bool, err error) {
+	if missing, err = r.Unrecorded(ctx, b, nil); len(missing) == 0 {
+		return nil, false, err
 	}
 	if err := backoff.Sleep(ctx, drillRecordWait); err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	now, err := standby.FindRecord(ctx, b, ring, r.Site.String(), uuid.Nil)
-	if err != nil || !now.Time.Equal(r.Time) {
-		return nil, err
-	}
-	return missing, nil
+	return missing, err == nil && !now.Time.Equal(r.Time), err
 }
 
 func (d *Drill) tryVolume(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, v standby.Volume) (DrilledVolume, error) {
