@@ -147,7 +147,11 @@ type result struct {
 // execute runs a program to its end, with a bound on its time.
 func execute(t testing.TB, env []string, program string, args ...string) result {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute) // some move a GiB
+	limit := 5 * time.Minute // some move a GiB
+	if compiles := program == "go" || program == "make" || strings.HasPrefix(program, repoRoot+"/"); compiles {
+		limit = time.Hour
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), env...)
