@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -43,6 +45,11 @@ the host has written.
 		opt := demo.Options{Dir: root, Program: self(), Out: c.stdout, Note: c.note}
 		if cmd.Flags().Changed("dir") {
 			opt.StepFlags = " --dir " + owner.Quote(root)
+		}
+		if !signal.Ignored(syscall.SIGHUP) { // closing the terminal is like Ctrl-C, except under nohup
+			var stop context.CancelFunc
+			ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+			defer stop()
 		}
 		return demo.Run(ctx, opt)
 	})

@@ -1,6 +1,7 @@
 package demo
 
 import (
+	"bufio"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"time"
 )
@@ -36,6 +38,7 @@ func serveSteps(ctx context.Context, l net.Listener, take func(context.Context, 
 		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		if json.NewDecoder(io.LimitReader(conn, 100)).Decode(&name) == nil {
 			out, last := replyWriter{json.NewEncoder(conn)}, reply{Done: true}
+			_ = out.Encode(reply{}) // the step has begun
 			if err = take(ctx, name, out); err != nil {
 				last.Error = err.Error()
 			}
@@ -54,6 +57,8 @@ type replyWriter struct{ *json.Encoder }
 
 func (w replyWriter) Write(p []byte) (int, error) { return len(p), w.Encode(reply{Output: string(p)}) }
 
+const waiting = "Waiting until the demo has started, or has finished another step...\n"
+
 // Take has the demo that runs in dir take a step, and copies the step's output to w.
 func Take(ctx context.Context, dir, step string, w io.Writer) error {
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketOf(dir))
@@ -67,7 +72,13 @@ func Take(ctx context.Context, dir, step string, w io.Writer) error {
 	if err := json.NewEncoder(conn).Encode(step); err != nil {
 		return err
 	}
-	for replies := json.NewDecoder(conn); ; {
+	in := bufio.NewReader(conn)
+	_ = conn.SetReadDeadline(time.Now().Add(2 * time.Second))
+	if _, err := in.Peek(1); errors.Is(err, os.ErrDeadlineExceeded) {
+		fmt.Fprint(w, waiting)
+	}
+	_ = conn.SetReadDeadline(time.Time{})
+	for replies := json.NewDecoder(in); ; {
 		var r reply
 		switch err := replies.Decode(&r); {
 		case ctx.Err() != nil:

@@ -30,7 +30,7 @@ func TestOnlyAFailureEndsTheDemo(t *testing.T) {
 	check(t, Take(t.Context(), dir, "passed", out))
 	failsWith(t, Take(t.Context(), dir, "failed", out), "wrong data")
 	failsWith(t, <-ended, "wrong data")
-	if out.String() != "refused\npassed\nfailed\n" {
+	if strings.ReplaceAll(out.String(), waiting, "") != "refused\npassed\nfailed\n" {
 		t.Errorf("output %q", out)
 	}
 }

@@ -75,7 +75,7 @@ func Run(ctx context.Context, opt Options) error {
 	defer reservation.Close()
 	s := &site{Options: opt, data: dir.data(), port: port, host: newHost()}
 	if err := s.run(ctx); ctx.Err() == nil {
-		return fmt.Errorf("the demo has stopped: %w\nits logs are in %s until the next run", err, s.data)
+		return fmt.Errorf("the demo has stopped: %w\nits data and logs stay in %s until the next run", err, s.data)
 	}
 	if err := dir.remove(); err != nil {
 		return err

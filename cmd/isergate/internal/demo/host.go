@@ -105,7 +105,7 @@ func (h *host) write(ctx context.Context, offset int, p []byte) error {
 	}
 	for at := 0; at < len(p); at += mib {
 		if err := h.disk.Write(ctx, uint64(offset+at)/sector, p[at:min(at+mib, len(p))], false); err != nil {
-			return fmt.Errorf("the host cannot write to its disk: %w", err)
+			return fmt.Errorf("the host cannot write to its disk, which must stay attached: %w", err)
 		}
 	}
 	return nil
@@ -123,7 +123,7 @@ func (h *host) countWrong(ctx context.Context, offset, length int) (wrong int, e
 	got := make([]byte, min(length, mib))
 	for at := offset; at < offset+length; at += len(got) {
 		if err := h.disk.Read(ctx, uint64(at)/sector, got); err != nil {
-			return wrong, fmt.Errorf("the host cannot read its disk: %w", err)
+			return wrong, fmt.Errorf("the host cannot read its disk, which must stay attached: %w", err)
 		}
 		for b := 0; b < len(got); b += block {
 			if !bytes.Equal(got[b:][:block], h.want[at+b:][:block]) {

@@ -5,13 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/url"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/devcluster"
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -62,7 +67,7 @@ func (s *site) take(ctx context.Context, name string, w io.Writer) error {
 		return err
 	}
 	s.host.setBusy(true)
-	fmt.Fprintf(w, "The data is right: the host has read all %d MiB over iSER, and every byte matches.\n", diskMiB)
+	fmt.Fprintf(w, "The data is right: the host has read its %d MiB back over iSER, and every byte matches.\n", diskMiB)
 	return nil
 }
 
@@ -177,7 +182,8 @@ func (s *site) revert(ctx context.Context, w io.Writer) error {
 	if err := command(ctx, w, s.first(), "volume", "revert", volume, "--at", at.Format(time.RFC3339)); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "The demo connects the host for you, and compares the disk with its content at %s.\n", at.Format(time.TimeOnly))
+	fmt.Fprintln(w, "You need none of these commands here: the demo connects the host, and frees the space at the next revert.")
+	fmt.Fprintf(w, "It now compares the disk with its content at %s.\n", at.Format(time.TimeOnly))
 	return s.connect(ctx)
 }
 
@@ -208,6 +214,9 @@ func (s *site) rebuild(ctx context.Context, w io.Writer) error {
 		}
 	}
 	fmt.Fprintln(w, "All three nodes are killed, and their disks are erased. An empty node gets the bucket and the master key.")
+	if err := s.fetchSettings(ctx); err != nil {
+		return err
+	}
 	err := s.startNodes(func(_ context.Context, n *devcluster.Node) error { return command(ctx, w, n, "recovery", "rebuild") })
 	if err != nil {
 		return err
@@ -222,9 +231,23 @@ func (s *site) rebuild(ctx context.Context, w io.Writer) error {
 	_ = command(ctx, w, s.first(), "problem", "acknowledge", "writes_lost") // a failure is shown, and harms nothing
 	link, err := s.first().API.NewDashboardLink(ctx)
 	if err == nil {
-		fmt.Fprintln(w, "Dashboard of the new site:", link.URL)
+		fmt.Fprintln(io.MultiWriter(s.Out, w), "Dashboard of the new site:", link.URL)
 	}
 	return err
+}
+
+// fetchSettings gives new nodes what "config set" had set, from the bucket, as "isergate init" does.
+func (s *site) fetchSettings(ctx context.Context) error {
+	bucket := url.URL{Scheme: "file", Path: s.bucket()}
+	setup, err := gateway.ReadSiteSetup(ctx, bucket.String(), config.Encryption{KeyFile: s.keyFile()}, "")
+	if err != nil {
+		return err
+	}
+	file, settings := filepath.Join(s.data, sitesetup.SiteSettings), setup.Files[sitesetup.SiteSettings]
+	if settings == nil {
+		return os.RemoveAll(file)
+	}
+	return os.WriteFile(file, settings, 0o600)
 }
 
 // checkBucket uploads all data and the site's record, and reads from the bucket that they suffice.

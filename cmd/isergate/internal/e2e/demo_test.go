@@ -97,7 +97,7 @@ func (u *demoUser) opensDashboard(text string) {
 	reply.Body.Close()
 }
 
-// The second run takes the steps in reverse.
+// The second run takes the steps in reverse, with a setting that the rebuilt site must have.
 func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 	t.Parallel()
 	u := newDemoUser(t)
@@ -112,6 +112,9 @@ func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 		mentions(t, u.types(binary+" demo", exitFailed), "already running")
 		if run == 1 {
 			slices.Reverse(steps)
+			if !poll(time.Minute, func() bool { return u.shell(isergate+" config set deletion_delay=7d").Run() == nil }) {
+				t.Fatal("cannot change a setting")
+			}
 		}
 		for _, step := range steps {
 			before := u.nodes()
