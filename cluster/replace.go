@@ -120,7 +120,10 @@ func replacedBy(s *meta.State, node uuid.UUID) (old []*meta.Node) {
 
 // finishReplacements removes the nodes that this one replaces. It returns when none is left.
 func (m *Member) finishReplacements() {
-	for {
+	// Until this node has published its name, a repeated replacement can find only the old node by
+	// that name. The wait is limited because a node may have none.
+	const nameWait = time.Minute
+	for start := time.Now(); ; {
 		select {
 		case <-m.life.Done():
 			return
@@ -133,6 +136,9 @@ func (m *Member) finishReplacements() {
 		old := replacedBy(v.State, m.node)
 		if len(old) == 0 {
 			return
+		}
+		if m.opt.NodeName != nil && m.opt.NodeName(m.node) == "" && time.Since(start) < nameWait {
+			continue
 		}
 		for _, x := range old {
 			if x.State != meta.Draining || v.drainPending(x.ID) == "" {

@@ -118,6 +118,28 @@ func TestReplacementCanBeInterruptedRepeatedly(t *testing.T) {
 	}
 }
 
+// The new node loses its disk at the moment at which it has removed the old one.
+func TestReplacedNameIsNeverUnknown(t *testing.T) {
+	runWorld(t, 1, func(w *simWorld) {
+		shortLease := func(c *config.Config) { c.Cluster.Lease = config.InitLease }
+		t, site := w.t, w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3, configure: shortLease})
+		n, live := site.nodes[2], site.nodes[0]
+		time.Sleep(recordDelay)
+		for range 3 {
+			old := n.gateway().catalog.State().Node
+			n.wipe()
+			noError(t, retrySimulated(func() error { return n.initToReplace(live, n.name) }))
+			noError(t, n.start())
+			for end := time.Now().Add(10 * time.Second); live.gateway().member.Raft.State().Node(old).State != meta.Gone; time.Sleep(time.Millisecond) {
+				if time.Now().After(end) {
+					t.Fatalf("the old node was not removed\n%s", w.logs())
+				}
+			}
+		}
+		noError(t, retrySimulated(n.whole))
+	})
+}
+
 // A server gets a new disk, and keeps its configuration.
 func TestMemberWithANewDiskIsNotHealthy(t *testing.T) {
 	runWorld(t, 1, func(w *simWorld) {

@@ -52,7 +52,7 @@ func simulate(t *testing.T, seed uint64, counts map[string]int) {
 func (s *simulation) report() {
 	alone := os.Getenv("ISERGATE_SEED") != ""
 	if s.t.Failed() || alone {
-		s.t.Logf("repeat with .ci/campaign %d; the steps were:\n%s", s.seed, strings.Join(s.trace, "\n"))
+		s.t.Logf("repeat with ISERGATE_LEASE=%s .ci/campaign %d; the steps were:\n%s", os.Getenv("ISERGATE_LEASE"), s.seed, strings.Join(s.trace, "\n"))
 	}
 	if alone {
 		s.t.Logf("the gateways logged:\n%s", s.world.logs())
