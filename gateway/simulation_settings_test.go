@@ -40,7 +40,11 @@ func (t simTurn) changeSettings() {
 		return
 	}
 	values, err := t.api.NodeSettings(t.ctx)
+	atWitness := slices.ContainsFunc(t.site.nodes, func(n *simNode) bool { return n.client == t.api && n.cfg.Cluster.Witness })
 	for key, want := range r.Set {
+		if key == "cache.read_cache" && atWitness {
+			want = "0B"
+		}
 		if err == nil && values[key].Value != want {
 			t.failf("%s was set to %s, but is %+v", key, want, values[key])
 		}

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/google/uuid"
@@ -203,20 +202,25 @@ type File struct {
 	dir string
 	fs  vfs.FS
 
-	latest atomic.Pointer[published] // replaced under mu
+	latest atomic.Pointer[published] // replaced under the lock
 
-	mu                sync.Mutex // guards what follows, and the files
+	// locked guards what follows, and the files. It is held during syncs, and simulated time cannot
+	// pass while a goroutine waits for a mutex.
+	locked            chan struct{}
 	current, previous written
 	last              []byte // the change between the two
 	failed            error  // set once the outcome of a change is unknown
 	unwritable        bool   // the last change could not be stored
 }
 
+func (f *File) lock()   { f.locked <- struct{}{} }
+func (f *File) unlock() { <-f.locked }
+
 // OpenFile opens the catalogue in dir, or makes an empty one with a new node identity if there is none.
 // A damaged catalogue is an error: an older one must not come back unasked, it may
 // let in whom the newer one had shut out.
 func OpenFile(dir string) (*File, error) {
-	f := &File{dir: dir, fs: vfs.OS()}
+	f := &File{dir: dir, fs: vfs.OS(), locked: make(chan struct{}, 1)}
 	path, previous := filepath.Join(dir, fileName), filepath.Join(dir, previousName)
 	text, err := readBounded(path)
 	switch {
@@ -270,8 +274,8 @@ func (f *File) Update(change func(*State) error) (State, error) {
 }
 
 func (f *File) commit(change func(*State) error) (State, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.lock()
+	defer f.unlock()
 	f.latest.Load().verify()
 	was := f.view()
 	if f.undoLocked(); f.failed != nil {
@@ -339,8 +343,8 @@ func (f *File) undoLocked() {
 
 // refresh waits for a change in progress.
 func (f *File) refresh() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	f.lock()
+	defer f.unlock()
 	f.undoLocked()
 	return f.failed
 }
@@ -348,9 +352,9 @@ func (f *File) refresh() error {
 // Retry finds out whether changes can be stored again. If the last one could not, it stores a change
 // without effect, and returns its error. Otherwise it writes nothing.
 func (f *File) Retry() error {
-	f.mu.Lock()
+	f.lock()
 	works := f.failed == nil && !f.unwritable
-	f.mu.Unlock()
+	f.unlock()
 	if works {
 		return nil
 	}
