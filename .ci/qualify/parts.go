@@ -58,7 +58,7 @@ var parts = []part{
 	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},
 	{name: "lab-postgresql", tier: testtier.Lab, match: ` TestLinuxPostgreSQL`},
 	{name: "lab", tier: testtier.Lab},
-	{name: "site", tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
+	{name: "site", lane: alone, tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
 	{name: "soak-cluster", tier: testtier.Soak, match: `/e2e .*(Nemesis|Failovers|OwnerKilled|Forwarded)`},
 	{name: "soak-cluster-init", tier: testtier.Soak, again: true, env: []string{initLease}},
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},

@@ -9,27 +9,17 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// leastSlowPace is well below the 380 ms for which slowDisk delays a write and its sync.
-const leastSlowPace = 150 * time.Millisecond
+const slowSync = 380 * time.Millisecond
 
 // slowDiskProblems report late work. None may blame a node, or say that a volume lacks copies.
 var slowDiskProblems = []api.ProblemCode{api.ProblemUploadsBehind, api.ProblemRecoveryPointMissed, api.ProblemScheduleFailing}
-
-// giveOwnDisks puts the data of the cluster's machines on file systems that slowDisk can delay.
-func (s *runningSite) giveOwnDisks() {
-	for _, machine := range []string{"gw1", "gw2", "gw3", "spare"} {
-		ownDisk(s.node(machine))
-		s.t.Cleanup(func() { s.kill(machine) }) // before the unmount
-	}
-}
 
 // slowDownSyncs makes the disks of all nodes slow for a time. Every node must measure that, and the
 // cluster must lengthen its leases instead of losing one.
 func (s *runningSite) slowDownSyncs(length time.Duration) {
 	owners, expired, term := s.owners(), s.expiredLeases(), s.nodes[0].number("isergate_cluster_term")
-	for _, g := range s.nodes {
-		defer slowDisk(g)()
-	}
+	s.syncs.set(slowSync)
+	defer s.syncs.set(0)
 	paces := make([][]float64, len(s.nodes))
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(3 * time.Second) {
 		for i, g := range s.nodes {
@@ -39,7 +29,7 @@ func (s *runningSite) slowDownSyncs(length time.Duration) {
 	for i, samples := range paces {
 		pace := medianOf(samples)
 		s.t.Logf("campaign: node %d measures syncs of %.2f s, and at most %.2f s", i+1, pace, slices.Max(samples))
-		if pace < leastSlowPace.Seconds() {
+		if pace < slowSync.Seconds()/2 {
 			s.t.Errorf("the syncs that node %d measures are not slow", i+1)
 		}
 	}

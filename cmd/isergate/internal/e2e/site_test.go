@@ -28,6 +28,7 @@ type runningSite struct {
 	t      *testing.T
 	hosts  []*siteHost
 	guests []*siteGuest
+	syncs  syncDelay // of the cluster's nodes
 }
 
 // The reference site runs for 25 minutes, through one fault after another. docs/develop/testing.md
@@ -69,7 +70,7 @@ func TestReferenceSiteRuns(t *testing.T) {
 		s.nodes = slices.Delete(s.nodes, 1, 2)
 		s.awaitProblem(api.ProblemNodeDown)
 		s.step("guests start again", func() { s.restartGuests("after the failover", "gw1", "gw3") })
-		s.runSection(manualSection(t, clusteringPage, replaceSection))
+		s.syncs.cover(s.t, func() { s.runSection(manualSection(t, clusteringPage, replaceSection)) })
 		s.nodes = slices.Insert(s.nodes, 1, s.node("spare"))
 		s.checkSettings("spare")
 	})
@@ -140,9 +141,10 @@ func setUpSite(t *testing.T) *runningSite {
 	watch := newSiteWatch(t)
 	s := &runningSite{guideSite: newGuideSite(t, watch.webhook), siteWatch: watch, t: t}
 	s.nodes = []*gatewayProcess{s.node("gw1"), s.node("gw2"), s.node("gw3")}
-	s.giveOwnDisks()
 	s.useFirstKey()
-	s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1))
+	s.syncs.cover(t, func() {
+		s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1))
+	})
 	s.runSection(manualSection(t, guidePage, "Mount the first disk"))
 	s.runSection(strings.Replace(manualSection(t, guidePage, "Keep history"), "--history 24h --keep-hourly 48 --keep-daily 14", "--history 5min --every 5min --keep 2", 1))
 
