@@ -25,7 +25,14 @@ func newDemoUser(t *testing.T) *demoUser {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
+	t.Cleanup(func() {
+		if logs, _ := filepath.Glob(dir + "/*/site/*.log"); t.Failed() {
+			for _, log := range logs {
+				t.Logf("%s:\n%s", log, digest(fileText(t, log)))
+			}
+		}
+		_ = os.RemoveAll(dir)
+	})
 	u := &demoUser{t: t, dir: dir}
 	if os.Geteuid() == 0 {
 		u.who = &syscall.Credential{Uid: 65534, Gid: 65534}
@@ -51,16 +58,16 @@ func (u *demoUser) types(line string, code int) string {
 	return string(out)
 }
 
-// start runs the README's first command. It returns what the demo prints, and a function that sends a
+// start runs a demo. It returns what the demo prints, and a function that sends a
 // signal as a terminal does and returns the exit code.
-func (u *demoUser) start() (string, func(syscall.Signal) int) {
+func (u *demoUser) start(arguments string) (string, func(syscall.Signal) int) {
 	t := u.t
 	out, err := os.Create(filepath.Join(t.TempDir(), "out"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	cmd := u.shell("exec " + binary + submatches(`(?m)^    go run ./cmd/isergate( .*)`, fileText(t, repoRoot+"/README.md"))[0])
+	cmd := u.shell("exec " + binary + " " + arguments)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -102,7 +109,7 @@ func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 	t.Parallel()
 	u := newDemoUser(t)
 	for run := range 2 {
-		text, stop := u.start()
+		text, stop := u.start(submatches(`(?m)^    go run ./cmd/isergate (.*)`, fileText(t, repoRoot+"/README.md"))[0])
 		isergate := submatches(`(export .*)`, text)[0] + "; " + binary
 		steps := submatches(`(?m)^  \d\. .*\n +(.*)`, text)
 		if len(steps) != 3 || len(u.nodes()) != 3 {
@@ -152,7 +159,7 @@ func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 func TestKilledDemoLeavesNoProcess(t *testing.T) {
 	t.Parallel()
 	u := newDemoUser(t)
-	_, stop := u.start()
+	_, stop := u.start("demo")
 	stop(syscall.SIGKILL)
 	if !poll(time.Minute, func() bool { return len(u.nodes()) == 0 }) {
 		t.Fatal("still running:", u.nodes())
