@@ -27,8 +27,10 @@ type faulty struct {
 	opened, ended atomic.Int32
 }
 
-func newFaulty(t *testing.T, s *Scheduler, term *Term) *faulty {
+// newFaulty takes the outcome of the first run, which starts at once.
+func newFaulty(t *testing.T, s *Scheduler, term *Term, fails bool) *faulty {
 	f := &faulty{t: t, s: s}
+	f.fails.Store(fails)
 	s.Excuse = func(Name, Subject, error) bool { return f.outage.Load() }
 	term.Add(&f.Task, Job{
 		Name: ordinary, Period: 10 * time.Second,
@@ -64,7 +66,7 @@ func (f *faulty) after(d time.Duration, fails, outage bool, opened, ended int32)
 
 func TestOnlyALastingFailureIsReported(t *testing.T) {
 	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
-		f, began := newFaulty(t, s, term), time.Now()
+		f, began := newFaulty(t, s, term, false), time.Now()
 		f.after(time.Second, false, false, 0, 0)
 		if st := f.after(55*time.Second, true, false, 0, 0); st.Err != errTest || st.Waiting || !st.Succeeded.Equal(began) {
 			t.Errorf("%+v", st)
@@ -85,7 +87,7 @@ func TestOnlyALastingFailureIsReported(t *testing.T) {
 
 func TestOutageNeitherOpensNorEndsAFailure(t *testing.T) {
 	withTerm(t, func(t *testing.T, s *Scheduler, term *Term) {
-		f := newFaulty(t, s, term)
+		f := newFaulty(t, s, term, true)
 		f.after(50*time.Second, true, false, 0, 0)
 		if st := f.after(time.Hour, true, true, 0, 0); !st.Waiting || !st.Undecided() {
 			t.Errorf("%+v", st)
