@@ -39,7 +39,11 @@ func (j *paced) job() Job {
 			}
 			defer j.running.Add(-1)
 			j.runs.Add(1)
-			j.at = time.Time{}
+			if j.at = (time.Time{}); j.takes == 0 {
+				// In a bubble, Go 1.26 runs a timer that is already due on the caller's thread, with
+				// one race context for all threads. Two such timers at once crash the race detector.
+				return nil
+			}
 			return backoff.Sleep(ctx, j.takes)
 		},
 	}
