@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -212,6 +213,51 @@ func TestSlowLeaderCostsNoOtherLease(t *testing.T) {
 		}
 		if r := rolesAt(s.nodes[1]); s.node(r.leader) == s.nodes[0] || s.node(r.owner) == s.nodes[0] {
 			t.Errorf("the slow node still leads or serves\n%s", s.w.logs())
+		}
+	})
+}
+
+// The journal's batches must grow with its syncs, or a moderate load queues for dozens of them.
+func TestBusyVolumesKeepTheirCopiesOnSlowDisks(t *testing.T) {
+	const delay, volumes = 400 * time.Millisecond, 12
+	runSlowSite(t, func(t *testing.T, s slowSite) {
+		var disks []*simDisk
+		for i := 1; i <= volumes; i++ {
+			n := s.nodes[i%len(s.nodes)]
+			request := api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: 1 << 20, Ack: "quorum", Target: iqn, LUN: &i}
+			noError(t, errorOf(n.client.CreateVolume(t.Context(), request)))
+			session, err := s.w.newHost(fmt.Sprint(initiator, i)).login(n, iqn)
+			noError(t, err)
+			disk, err := session.attach(i)
+			noError(t, err)
+			disk.mustFill('a')
+			disks = append(disks, disk)
+		}
+		time.Sleep(5 * time.Second)
+		versions := func() (sum uint64) {
+			for _, c := range s.nodes[0].gateway().member.Raft.State().Configurations {
+				sum += c.Version
+			}
+			return sum
+		}
+		before, longest := versions(), make([]time.Duration, volumes)
+		s.slowDown(delay)
+		var writers sync.WaitGroup
+		for i, disk := range disks {
+			writers.Go(func() {
+				for range 8 {
+					began := time.Now()
+					if err := disk.write(0, bytes.Repeat([]byte{'b'}, 256<<10), true); err != nil {
+						t.Error(err)
+					}
+					longest[i] = max(longest[i], time.Since(began))
+				}
+			})
+		}
+		writers.Wait()
+		time.Sleep(10 * time.Second)
+		if changes := versions() - before; changes != 0 || slices.Max(longest) > 6*delay {
+			t.Errorf("the in-sync sets changed %d times, and a write took %v", changes, slices.Max(longest))
 		}
 	})
 }

@@ -83,13 +83,20 @@ const (
 	shortBatch = 256 << 10
 )
 
+// leastRate is how many bytes a second the batches hold at least, up to MaxBatchBytes. Any disk writes
+// faster, so the rest of a batch's time is its sync.
+const leastRate = 8 << 20
+
 // pace estimates how large a batch must be to use the device well. It belongs to who commits.
 type pace struct {
 	sync    float64 // seconds of a small batch that nothing else delays
 	perByte float64 // seconds of a large one, on average
+
+	last, beforeLast time.Duration // of the newest batches
 }
 
 func (p *pace) note(bytes int64, took time.Duration) {
+	p.last, p.beforeLast = took, p.last
 	switch {
 	case bytes <= smallBatch && p.sync == 0:
 		p.sync = took.Seconds()
@@ -108,10 +115,12 @@ func follow(average, x float64) float64 {
 	return average + (min(x, 2*average)-average)/8
 }
 
-// bytes returns the size at which a batch spends a third of its time on the sync.
+// bytes returns the size at which a batch spends a third of its time on the sync. That estimate
+// rises slowly, and not at all under a backlog, so leastRate covers syncs that turn slow.
 func (p *pace) bytes() int64 {
+	least := max(shortBatch, int64(min(p.last, p.beforeLast).Seconds()*leastRate))
 	if p.perByte == 0 {
-		return shortBatch
+		return least
 	}
-	return max(shortBatch, int64(min(2*p.sync/p.perByte, MaxSegmentBytes)))
+	return max(least, int64(min(2*p.sync/p.perByte, MaxSegmentBytes)))
 }

@@ -77,6 +77,32 @@ func TestBatchSizeFollowsTheDevice(t *testing.T) {
 	}
 }
 
+func TestBatchesGrowAtOnceWhenSyncsTurnSlow(t *testing.T) {
+	var p pace
+	batches := func(count int, took time.Duration) int64 {
+		for range count {
+			p.note(shortBatch, took)
+		}
+		return p.bytes()
+	}
+	p.note(8<<10, 20*time.Microsecond)
+	for _, c := range []struct {
+		count int
+		took  time.Duration
+		want  int64
+	}{
+		{10, 200 * time.Microsecond, shortBatch},
+		{1, 250 * time.Millisecond, shortBatch}, // one slow sync
+		{1, 250 * time.Millisecond, 2 << 20},
+		{1, 200 * time.Microsecond, shortBatch},
+		{10, 30 * time.Millisecond, shortBatch}, // a busy machine
+	} {
+		if got := batches(c.count, c.took); got != c.want {
+			t.Errorf("after %d more batches of %v: batches of %d bytes, want %d", c.count, c.took, got, c.want)
+		}
+	}
+}
+
 func TestOnlyWritesShortenBatches(t *testing.T) {
 	for kind, want := range map[Kind]bool{KindFence: false, KindNote: false, KindData: true, KindZero: true} {
 		var q queue
