@@ -18,6 +18,10 @@ const (
 	multipathPingTimeout = 2 * time.Second
 )
 
+// multipathRelearn is how often a search asks a node for the target's portals again. The unit may
+// be served by a node that has only just joined.
+const multipathRelearn = time.Second
+
 // Multipath is a logical unit that several portals lead to, of which those of one portal group can use it at a time: the owner's. Its commands go there, and follow the unit when it moves. They are
 // repeated until ctx ends: elsewhere when a path says that it is in standby or unavailable, or its connection breaks; on the same path, after a pause, while it is in transition. COMPARE AND WRITE and
 // PERSISTENT RESERVE OUT are not: a repetition would answer something else than the first time, so they end with the path's error, and their outcome is unknown.
@@ -206,46 +210,61 @@ func (m *Multipath) leave(s *Session) {
 	})
 }
 
-// search tries all portal groups at once until one has the unit.
+// search tries all portal groups at once until one has the unit. That includes the groups that it
+// learns of meanwhile.
 func (m *Multipath) search() {
 	ctx, stop := context.WithCancel(m.life)
 	defer stop()
-	m.mu.Lock()
-	groups := maps.Clone(m.groups)
-	m.mu.Unlock()
 	var wg sync.WaitGroup
-	for _, portals := range groups {
-		wg.Go(func() {
-			s := m.seek(ctx, portals)
-			if s == nil {
-				return
-			}
-			m.mu.Lock()
-			first := ctx.Err() == nil
-			if first {
-				close(m.found)
-				m.s, m.found = s, nil
-				stop()
-			}
-			m.mu.Unlock()
-			if !first {
-				s.Kill()
-			}
-		})
+	defer wg.Wait()
+	try := func(group int) {
+		s := m.seek(ctx, group)
+		if s == nil {
+			return
+		}
+		m.mu.Lock()
+		first := ctx.Err() == nil
+		if first {
+			close(m.found)
+			m.s, m.found = s, nil
+			stop()
+		}
+		m.mu.Unlock()
+		if !first {
+			s.Kill()
+		}
 	}
-	wg.Wait()
+	for tried := map[int]bool{}; ; {
+		m.mu.Lock()
+		for _, group := range slices.Sorted(maps.Keys(m.groups)) {
+			if !tried[group] {
+				tried[group] = true
+				wg.Go(func() { try(group) })
+			}
+		}
+		m.mu.Unlock()
+		if backoff.Sleep(ctx, maxBackoff) != nil {
+			return
+		}
+	}
 }
 
-// seek logs in at the portals of a group, one after the other, until the unit can be used there. Nil: ctx has ended.
-func (m *Multipath) seek(ctx context.Context, portals []string) *Session {
+// seek logs in at the portals of a group in turn, until the unit can be used there. It returns nil
+// when ctx ends.
+func (m *Multipath) seek(ctx context.Context, group int) *Session {
 	pause := backoff.New(firstBackoff, maxBackoff)
 	for i := 0; ctx.Err() == nil; i++ {
-		o := m.o
+		m.mu.Lock()
+		o, portals := m.o, m.groups[group]
+		m.mu.Unlock()
 		o.Portal = portals[i%len(portals)]
 		if s, err := Dial(ctx, o); err == nil {
-			m.learn(ctx, s)
 			unit := &LUN{s: s, number: m.number}
-			for s.Err() == nil && ctx.Err() == nil {
+			for learned := (time.Time{}); s.Err() == nil && ctx.Err() == nil; {
+				if time.Since(learned) >= multipathRelearn {
+					m.learn(ctx, s)
+					learned = time.Now()
+				}
 				if unit.TestUnitReady(ctx) == nil {
 					return s
 				}

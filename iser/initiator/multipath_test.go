@@ -87,6 +87,23 @@ func TestMultipathFollows(t *testing.T) {
 	}
 }
 
+// A node that has just started may name the owner only after the search has logged in there.
+func TestMultipathTriesPortalsThatItLearnsLate(t *testing.T) {
+	owner := target.StartNode(t, 2, nil, 1024, 512)
+	var standby atomic.Pointer[target.Server]
+	var refused atomic.Int32
+	standby.Store(target.StartNode(t, 1, func(context.Context, scsitest.Op, scsi.Extent) error {
+		if refused.Add(1) == 5 {
+			standby.Load().Target.SetOthers([]iscsi.Portal{{Advertise: owner.Portal, Group: 2}})
+		}
+		return notReady(0x0b)
+	}, 1024, 512))
+	m := dialMultipath(t, Options{Portal: standby.Load().Portal, InitiatorName: testInitiator, TargetName: target.Name})
+	if err := m.Write(testContext(t), 0, bytes.Repeat([]byte{1}, 512), false); err != nil || owner.Medium.Bytes()[0] != 1 {
+		t.Errorf("the owner has %x: %v", owner.Medium.Bytes()[0], err)
+	}
+}
+
 // A node in transition is waited for, also if the other one is ready.
 func TestMultipathWaits(t *testing.T) {
 	var asked atomic.Int32

@@ -166,9 +166,6 @@ func (s *site) startNodes(found func(context.Context, *devcluster.Node) error) (
 // connect logs the host in. Attaching again changes nothing, and returns the portals and the secret.
 func (s *site) connect(ctx context.Context) error {
 	return await(ctx, func() error {
-		// A login searches only the portals that its first session has listed, so it may need a new start.
-		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-		defer cancel()
 		a, err := s.first().API.AttachVolume(ctx, volume, hostName, api.AttachVolume{})
 		if err != nil {
 			return fmt.Errorf("cannot attach the disk: %w", err)
