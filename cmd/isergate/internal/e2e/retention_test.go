@@ -38,9 +38,20 @@ func TestLockedBucketIsDetected(t *testing.T) {
 	}
 	g.start().run("volume", "create", "v", "--size", "1MiB", "--target", target)
 	g.overwrite(2)
-	wantWords(t, g.run("volume", "gc", "v", "--wait", "--grace", "0"), "held back", "for 7 days", "indefinitely")
+	wantWords(t, g.run("volume", "gc", "v", "--wait", "--grace", "0"), "for 7 days", "indefinitely", "automatic compaction is off")
 	wantWords(t, g.try("doctor").stdout, "expires noncurrent versions")
-	if stored := g.audited("v").Bytes; stored < 2<<20 {
-		t.Errorf("locked objects were deleted: %d bytes remain", stored)
+	// A version keeps its lock, so dead objects are deleted at once, and their locks are not extended.
+	listing, err := client.ListObjectVersions(t.Context(), &s3.ListObjectVersionsInput{Bucket: name})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var noncurrent int64
+	for _, version := range listing.Versions {
+		if !*version.IsLatest {
+			noncurrent += *version.Size
+		}
+	}
+	if current := g.audited("v").Bytes; current >= 2<<20 || noncurrent < 1<<20 {
+		t.Errorf("after 1 MiB was overwritten, %d bytes are current and %d noncurrent", current, noncurrent)
 	}
 }
