@@ -62,7 +62,11 @@ put() { echo $1 | dd of=/dev/isergate/gw/vm-100-disk-0 conv=fsync status=none; }
 	h.Run(functions + "part history-disk\n" + start + "put good")
 	at := strings.NewReplacer("13:05", h.pastTime(disk))
 	h.Run(functions + "put damaged")
-	h.gateway.fails(exitFailed, "in use by host db1", "volume", "revert", disk, "--at", at.Replace("13:05"))
+	refusal := h.gateway.try("volume", "revert", disk, "--at", at.Replace("13:05"))
+	if refusal.code != exitFailed {
+		h.t.Errorf("the revert of a disk in use exits with %d", refusal.code)
+	}
+	mentions(h.t, refusal.stderr, "in use by host db1", "\n  isergate volume detach "+disk+" db1\n")
 
 	h.onGateway(at.Replace(blocks[2]))
 	mentions(h.t, h.Run(functions+quotedCommand(h.t, page, heading, "qm disk rescan")), "gw:vm-100-disk-9")
