@@ -280,6 +280,7 @@ func (e *Engine) Volume(ctx context.Context, cfg VolumeConfig) (*Volume, error) 
 		go v.rebuild(r, lost != "")
 		return v, nil
 	}
+	v.confirmed.Store(r.detached) // it has just been restored, and nothing was read from a disk
 	if err := v.adopt(r); err != nil {
 		v.stop(StateFailed, err)
 		v.end()

@@ -39,7 +39,7 @@ const (
 // if they conflict. Call it before hosts get the volume. It returns earlier if a request fails or the
 // bucket is silent; the comparison then follows when the bucket answers.
 func (v *Volume) AwaitBucket(ctx context.Context) {
-	for end := time.Now().Add(slowBucketWait); ; {
+	for end := time.Now().Add(slowBucketWait); !v.confirmed.Load(); {
 		before := v.home.Requests.Load()
 		round, cancel := context.WithTimeout(ctx, silentBucketWait)
 		v.destage.AwaitFirstAttempt(round)
