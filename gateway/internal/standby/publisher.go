@@ -187,13 +187,19 @@ func (p *Publisher) current() (outlets []*outlet) {
 	return outlets
 }
 
-// Publish writes all records now, the configuration too, and returns the failures by bucket URL.
+// Publish stores the working sets that have changed, and then calls PublishRecords.
 func (p *Publisher) Publish(ctx context.Context) map[string]error {
-	outlets := p.current()
-	errs := make([]error, len(outlets))
-	if p.hot.expire(); len(outlets) > 0 {
+	if len(p.current()) > 0 {
 		p.saveWorkingSets(ctx)
 	}
+	return p.PublishRecords(ctx)
+}
+
+// PublishRecords writes all records now, the configuration too, and returns the failures by bucket URL.
+func (p *Publisher) PublishRecords(ctx context.Context) map[string]error {
+	outlets := p.current()
+	errs := make([]error, len(outlets))
+	p.hot.expire()
 	fleet.ForAll(outlets, len(outlets), func(i int, o *outlet) {
 		errs[i] = p.round(ctx, o, true)
 		_ = o.task.Record(outcome(errs[i]))

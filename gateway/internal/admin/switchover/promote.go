@@ -163,7 +163,8 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
 			units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
 	}
-	out.Warnings = append(out.Warnings, a.publishNow(ctx)...)
+	// The working sets are those in the bucket, and to compare them would wait for every volume's epoch.
+	out.Warnings = append(out.Warnings, publishWarnings(a.publisher.PublishRecords(ctx))...)
 	return out, nil
 }
 

@@ -295,15 +295,14 @@ func (a *Service) PublishSite(ctx context.Context, r api.PublishSite) (none api.
 	if was.Role == "" {
 		a.opt.Events.Emit("info", "standby_publishing", uuid.Nil, "the site publishes its configuration and progress for a standby")
 	}
-	warnings := a.publishNow(ctx)
+	warnings := publishWarnings(a.publisher.Publish(ctx))
 	out, err := a.Standby(ctx)
 	out.Warnings = append(out.Warnings, warnings...)
 	return out, err
 }
 
-// publishNow returns a warning for each bucket that fails.
-func (a *Service) publishNow(ctx context.Context) (warnings []string) {
-	failed := a.publisher.Publish(ctx)
+// publishWarnings returns a warning for each bucket that has failed.
+func publishWarnings(failed map[string]error) (warnings []string) {
 	for _, url := range slices.Sorted(maps.Keys(failed)) {
 		warnings = append(warnings, "nothing is published in "+url+" yet, and the gateway keeps trying: "+failed[url].Error())
 	}
