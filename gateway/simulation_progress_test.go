@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	iscsiclient "github.com/isergate/isergate/iser/initiator"
 )
@@ -103,8 +105,10 @@ func (t simTurn) restoresFrom(b *modelBucket) error {
 // finishDeletions repeats the deletions whose outcome is unknown, and waits for the purges that are due.
 func (t simTurn) finishDeletions() {
 	for _, t.c = range t.site.copies {
-		v := t.c.listed
-		failedImport := v.State == "importing" && (v.Import == nil || v.Import.Snapshot == "")
+		v, entry := t.c.listed, t.site.state.VolumeByID(uuid.MustParse(t.c.id))
+		hasPass := v.Import != nil && v.Import.Snapshot != ""
+		inFirstPass := entry != nil && entry.InFirstImport() // it may have been cancelled after its snapshot
+		failedImport := v.State == "importing" && (!hasPass || inFirstPass)
 		switch trash := v.Trash; {
 		case trash == nil && v.State != "deleting" && !failedImport: // any deletion has failed before it began
 			t.c.leaving, t.c.purging, t.c.purgeAt = false, false, time.Time{}
