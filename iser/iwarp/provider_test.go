@@ -12,5 +12,5 @@ func TestProvider(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rdmatest.Suite(t, p, "127.0.0.1")
+	rdmatest.Suite(t, p, "127.0.0.1", rdmatest.LongRead)
 }

@@ -37,10 +37,14 @@ func adapter(t *testing.T) (*device, Link, string) {
 func TestProvider(t *testing.T) {
 	d, link, host := adapter(t)
 	t.Logf("%+v: %+v", link, d.Limits())
-	rdmatest.Suite(t, d, host)
+	longRead := rdmatest.LongRead
+	if strings.HasPrefix(link.Device, "rxe") {
+		longRead = 64 << 10 // behind more than 128 packets, a Send can wait until the next post: see DESIGN.md
+	}
+	rdmatest.Suite(t, d, host, longRead)
 	if link.Type == IWARP && !d.exposeSinks {
 		d.exposeSinks = true
-		t.Run("as hardware", func(t *testing.T) { rdmatest.Suite(t, d, host) })
+		t.Run("as hardware", func(t *testing.T) { rdmatest.Suite(t, d, host, longRead) })
 		d.exposeSinks = false
 	}
 }

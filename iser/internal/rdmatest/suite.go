@@ -16,14 +16,18 @@ import (
 
 const depth = 100
 
+// LongRead is the size of a Read that a Send has time to overtake.
+const LongRead = 2 << 20
+
 // Suite checks the contract of package rdma with connections from a provider to itself at host.
-func Suite(t *testing.T, p rdma.Provider, host string) {
+// longRead is the size of the Read that precedes a Send: LongRead, unless the driver has a limit.
+func Suite(t *testing.T, p rdma.Provider, host string, longRead int) {
 	for _, test := range []struct {
 		name string
 		run  func(t *testing.T, client, server *side)
 	}{
 		{"messages", testMessages}, {"transfers", testTransfers}, {"limits", testLimits}, {"wait", testWait},
-		{"order", testOrder}, {"reuse", testReuse}, {"close", testClose}, {"abort", testAbort}, {"short receive", testShortReceive},
+		{"order", order(longRead)}, {"reuse", testReuse}, {"close", testClose}, {"abort", testAbort}, {"short receive", testShortReceive},
 		{"write past a window", refused(rdma.RemoteWrite, 1, false)},
 		{"write to a read-only window", refused(rdma.RemoteRead, 0, false)},
 		{"write to an invalidated window", refused(rdma.RemoteWrite, 0, true)},
@@ -91,17 +95,18 @@ func testTransfers(t *testing.T, client, server *side) {
 }
 
 // A Send that overtakes a Read must not complete it.
-func testOrder(t *testing.T, client, server *side) {
-	const n = 2 << 20
-	w := client.expose(n, rdma.RemoteRead)
-	for range 10 {
-		clear(server.mem)
-		client.receive(0, 0, 1)
-		server.post(rdma.SendWR{Op: rdma.OpRead, RKey: w.RKey(), RemoteAddr: w.Addr(), SGE: []rdma.SGE{server.sge(0, n)}},
-			rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
-		server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
-		if !bytes.Equal(server.mem[n-64:], client.mem[n-64:]) {
-			t.Fatal("the Read completed before its data arrived")
+func order(n int) func(t *testing.T, client, server *side) {
+	return func(t *testing.T, client, server *side) {
+		w := client.expose(n, rdma.RemoteRead)
+		for range 10 {
+			clear(server.mem)
+			client.receive(0, 0, 1)
+			server.post(rdma.SendWR{Op: rdma.OpRead, RKey: w.RKey(), RemoteAddr: w.Addr(), SGE: []rdma.SGE{server.sge(0, n)}},
+				rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
+			server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
+			if !bytes.Equal(server.mem[n-64:], client.mem[n-64:]) {
+				t.Fatal("the Read completed before its data arrived")
+			}
 		}
 	}
 }
