@@ -98,9 +98,13 @@ func (y *year) checkBounds() {
 		_, objects := f.bucket.size()
 		allObjects += objects
 		data, live := max(a.data, y.distinct(f)), min(int64(len(f.changes))*y.blockSize, f.config.SizeBytes)
+		var expired int64
+		if days := f.costs[distinctData]; len(days) > 0 {
+			expired = max(0, int64(days[len(days)-1].cost)-data)
+		}
 		values := map[string]int64{
 			"D": data, "W": a.written, "U": a.uploads, "N": a.snapshots, "K": int64(len(f.kept)), "S": y.unmerged(f), "O": objects,
-			"C": 2*volumes + min(a.uploads, 64*a.written/live), "R": int64(len(y.nodes) - 1), "F": a.takeovers, "P": recent,
+			"C": 2*volumes + min(a.uploads, 64*a.written/live), "R": int64(len(y.nodes) - 1), "F": a.takeovers, "P": recent, "E": expired,
 		}
 		y.enter(f.costs, f.config.Name, "Stored bytes", peaks[0], values)
 		if f.second != nil {
