@@ -104,7 +104,7 @@ func order(n int) func(t *testing.T, client, server *side) {
 			server.post(rdma.SendWR{Op: rdma.OpRead, RKey: w.RKey(), RemoteAddr: w.Addr(), SGE: []rdma.SGE{server.sge(0, n)}},
 				rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
 			server.expect(server.sends, 2, rdma.OpSend, rdma.StatusSuccess)
-			if !bytes.Equal(server.mem[n-64:], client.mem[n-64:]) {
+			if !bytes.Equal(server.mem[n-64:n], client.mem[n-64:n]) {
 				t.Fatal("the Read completed before its data arrived")
 			}
 		}
