@@ -358,7 +358,7 @@ func (c *chaos) restore(h *chaosVolume) {
 		err := c.e.Forget(t.Context(), h.cfg.ID, h.cfg.Bucket, false)
 		var v *Volume
 		if err == nil {
-			v, _, err = c.e.Restore(t.Context(), VolumeConfig{ID: h.cfg.ID, Policy: h.cfg.Policy, Bucket: h.cfg.Bucket})
+			v, err = c.tryRestore(h)
 		}
 		switch {
 		case err == nil:
@@ -398,6 +398,34 @@ func (c *chaos) restore(h *chaosVolume) {
 		}
 		time.Sleep(time.Second) // fake: the bucket's faults end
 	}
+}
+
+// tryRestore makes one attempt. If it fails at its last step, collection may already have reused the
+// LSNs of writes that it gave up, so the history forgets those.
+func (c *chaos) tryRestore(h *chaosVolume) (*Volume, error) {
+	var attempt *Volume
+	bucket := beforePut{h.cfg.Bucket, sync.OnceFunc(func() {
+		c.e.mu.Lock()
+		defer c.e.mu.Unlock()
+		attempt = c.e.volumes[h.cfg.ID]
+	})}
+	v, _, err := c.e.Restore(c.t.Context(), VolumeConfig{ID: h.cfg.ID, Policy: h.cfg.Policy, Bucket: bucket})
+	if err != nil && attempt != nil && attempt.Relocations() > 0 {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.writes = slices.DeleteFunc(h.writes, func(w *histWrite) bool { return w.lsn > max(attempt.began, h.claimed, h.atObject) })
+	}
+	return v, err
+}
+
+type beforePut struct {
+	objectstore.Bucket
+	hook func()
+}
+
+func (b beforePut) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	b.hook()
+	return b.Bucket.PutIfAbsent(ctx, key, body)
 }
 
 func (w *world) isDead() bool {
