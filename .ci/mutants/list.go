@@ -123,7 +123,7 @@ var mutants = []mutant{
 		name: "a FUA write at ack=memory is acknowledged from memory",
 		file: "cache/write.go",
 		from: "if fromMemory && o.due == Memory {",
-		to:   "if fromMemory {",
+		to:   "if fromMemory && (o.due == Memory || o.waiter != callback) {", // a batch would never be answered
 		test: engineCrash,
 	},
 	{
