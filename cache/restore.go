@@ -151,13 +151,16 @@ func (e *Engine) RestoreWith(ctx context.Context, cfg VolumeConfig, o RestoreOpt
 		return nil, none, err
 	}
 	ok = true
+	loss := describeLoss(v.id, state)
 	// A former owner that is past a cut may still store a checkpoint there, which this one overrides.
 	if state.Truncated != nil || state.Cut.Objects > 0 || state.Updating {
 		if err := v.home.WriteFirstCheckpoint(ctx); err != nil {
+			if loss != "" { // if only the reply was lost, a repeated restore finds no cut
+				err = fmt.Errorf("%w; %s", err, loss)
+			}
 			return nil, none, errors.Join(err, e.Forget(context.WithoutCancel(ctx), v.id, nil, false))
 		}
 	}
-	loss := describeLoss(v.id, state)
 	gap := loss
 	if gap == "" {
 		gap = fmt.Sprintf("all writes up to LSN %d were restored; writes after this time, if any, are not included", state.LSN)

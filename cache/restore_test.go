@@ -146,3 +146,69 @@ func TestRestoreBelowTheJournalsEnd(t *testing.T) {
 		}
 	})
 }
+
+// The former owner is alive, and has uploaded past an object that the bucket then lost. The first
+// restore loses the bucket at each of its puts in turn.
+func TestRepeatedRestoreCompletesTheCut(t *testing.T) {
+	for nth, interrupted := 1, true; interrupted && !t.Failed(); nth++ {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld()
+			old, _ := w.openLazy(t, testNode)
+			defer closeEngine(t, old)
+			former := create(t, old, w.config("a", 1))
+			for i := range byte(3) {
+				putObject(t, former, int64(i), i+1)
+			}
+			lost := w.dataKey(2)
+			w.breakObject(t, lost, "missing")
+
+			e, _ := newWorld().openLazy(t, uuid.New())
+			defer closeEngine(t, e)
+			bucket := faulty.Wrap(w.bucket)
+			bucket.Add(faulty.Fault{Op: objectstore.OpPut, Nth: nth})
+			cfg := VolumeConfig{ID: former.id, Bucket: bucket}
+			v, report, err := e.Restore(t.Context(), cfg)
+			bucket.Clear()
+			if interrupted = err != nil; interrupted {
+				v, report, err = e.Restore(t.Context(), cfg)
+			}
+			if succeed(t, err); report.BeyondCut != 1 || !strings.Contains(report.Loss, lost) {
+				t.Errorf("put %d: the loss is not reported: %+v", nth, report)
+			}
+			putObject(t, v, 1, 7)
+			succeed(t, former.home.WriteCheckpoint(t.Context()))
+			put(t, former, 0, 4096, 9)
+			if err := former.Wait(t.Context(), Object); !errors.Is(err, ErrFenced) {
+				t.Errorf("put %d: the former owner's upload: %v", nth, err)
+			}
+			w.restoreElsewhere(t, func(v *Volume) {
+				if got := firstBlocks(t, v); got != "170" {
+					t.Errorf("put %d: restored %s", nth, got)
+				}
+			})
+		})
+	}
+}
+
+// The checkpoint is stored, so only the failed attempt can report the cut.
+func TestRestoreThatFailsLastNamesTheLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld()
+		old, _ := w.openLazy(t, testNode)
+		former := create(t, old, w.config("a", 1))
+		for i := range byte(3) {
+			putObject(t, former, int64(i), i+1)
+		}
+		defer closeEngine(t, old)
+		lost := w.dataKey(2)
+		w.breakObject(t, lost, "missing")
+		e := newWorld().open(t)
+		defer closeEngine(t, e)
+		bucket, prefix := faulty.Wrap(w.bucket), "volumes/"+former.id.String()+"/checkpoint/"
+		bucket.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: prefix, Action: faulty.WinThenFail},
+			faulty.Fault{Op: objectstore.OpGet, Prefix: prefix}, faulty.Fault{Op: objectstore.OpGetRange, Prefix: prefix})
+		if _, _, err := e.Restore(t.Context(), VolumeConfig{ID: former.id, Bucket: bucket}); err == nil || !strings.Contains(err.Error(), lost) {
+			t.Errorf("got %v, want an error that names %s", err, lost)
+		}
+	})
+}

@@ -195,6 +195,7 @@ func (w *walker) putFence(ctx context.Context, h *Header) error {
 	if err := putOnce(ctx, w.b, LogKey(w.id, h.Position()), body); err != nil {
 		return fmt.Errorf("volumelog: put fence %v: %w", h.Position(), err)
 	}
+	w.ownFence = h
 	return nil
 }
 

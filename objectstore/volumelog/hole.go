@@ -105,6 +105,34 @@ func (w *walker) cutHere(ctx context.Context) error {
 	return err
 }
 
+// cutAtFence returns the cut that an earlier restore made with this fence, or the zero Cut.
+func (w *walker) cutAtFence(ctx context.Context, fence *Header) (Cut, error) {
+	at := fence.Position()
+	beyond, err := listPositions(ctx, w.b, logPrefix(w.id), epochDir(at.Epoch), LogKey(w.id, at))
+	if err != nil || len(beyond) == 0 {
+		return Cut{}, err
+	}
+	objects := 0 // up to the fence at the end of the epoch
+	for _, p := range beyond {
+		if h, err := readHeader(ctx, w.b, w.id, p, -1); err != nil && !unreadable(err) {
+			return Cut{}, err
+		} else if err == nil && h.Kind == KindFence {
+			break
+		}
+		objects++
+	}
+	next, err := nextOpen(ctx, w.b, w.id, at.Epoch)
+	switch {
+	case err != nil || objects == 0:
+		return Cut{}, err
+	case next != nil && next.Generation < fence.Generation:
+		return Cut{}, nil // the former site has continued from its journal
+	case next != nil && objects == len(beyond):
+		return Cut{}, nil // late uploads: a restore that sees a cut fences the end before it opens an epoch
+	}
+	return Cut{at, objects}, nil
+}
+
 // missingData returns those of a map's objects that the bucket lacks.
 // Replaying the log does not find them, because they precede the checkpoint.
 func (w *walker) missingData(ctx context.Context, inventory *Inventory, objects map[Position]bool) ([]Damage, error) {

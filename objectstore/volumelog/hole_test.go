@@ -8,6 +8,9 @@ import (
 	"testing"
 
 	"github.com/google/uuid"
+
+	"github.com/isergate/isergate/objectstore"
+	"github.com/isergate/isergate/objectstore/faulty"
 )
 
 // Each shape writes a volume and returns its last owner. The tests then remove object 1/2.
@@ -139,5 +142,41 @@ func TestHoleBeforeCheckpoint(t *testing.T) {
 	_, state, err := RestoreWith(ctx, b, id, NewIdentity(uuid.New()), Replay{}, RestoreOptions{CheckData: true, AllowLoss: true})
 	if err != nil || state.LSN != 5 || len(state.Missing) != 1 {
 		t.Fatalf("%+v, %v", state, err)
+	}
+}
+
+// Objects behind a fence are no loss if the log has continued without a need for them.
+func TestRestoreReportsNoEarlierCut(t *testing.T) {
+	for name, history := range map[string]func(*testing.T, *owner){
+		"failover": func(t *testing.T, a *owner) {
+			wantErr(t, a.put(3, 3, 3), nil)
+			attach(t, a.b, a.id, want(2, 1, 3), "c")
+		},
+		"finished restore": func(t *testing.T, a *owner) {
+			wantErr(t, a.put(3, 3, 3), nil)
+			c, _ := restore(t, a.b, a.id, "c")
+			c.checkpoint()
+		},
+		"upload after a restore": func(t *testing.T, a *owner) {
+			restore(t, a.b, a.id, "c")
+			wantErr(t, a.put(3, 3, 3), nil)
+		},
+		"failover after an interrupted restore": func(t *testing.T, a *owner) {
+			wantErr(t, a.put(3, 3, 3), nil)
+			b := faulty.Wrap(a.b)
+			b.Add(faulty.Fault{Op: objectstore.OpPut, Prefix: LogKey(a.id, Position{Epoch: 2}), Err: objectstore.ErrDenied})
+			_, _, err := Restore(ctx, b, a.id, NewIdentity(uuid.New()), Replay{})
+			wantErr(t, err, objectstore.ErrDenied)
+			attach(t, a.b, a.id, want(2, 1, 3), "c")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, _ := attach(t, newMemBucket(), uuid.New(), want(1, 1, 0), "a")
+			a.puts(1)
+			history(t, a)
+			if _, state := restore(t, a.b, a.id, "d"); state.Cut != (Cut{}) {
+				t.Errorf("%+v", state.Cut)
+			}
+		})
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/google/uuid"
 
@@ -162,10 +163,8 @@ func (r *restorer) closeEpochs(ctx context.Context) error {
 	if r.truncated == nil {
 		err := r.walk(ctx, r.maxEpoch, r.fencer(r.by, 0, Attributes{}))
 		r.maxEpoch = max(r.maxEpoch, r.pos.Epoch) // past a range fence
-		if err == nil && r.cut.Objects > 0 {
-			// If the object was lost rather than late, its writer is already past our fence.
-			_, err = r.fenceEnd(ctx, r.cut.At.Epoch, r.by)
-			return err
+		if err == nil {
+			return r.fenceCuts(ctx)
 		}
 		if !r.options.AllowLoss || !errors.Is(err, objectstore.ErrCorrupt) || r.attributes == (Attributes{}) {
 			return err
@@ -193,4 +192,31 @@ func (r *restorer) closeEpochs(ctx context.Context) error {
 	used, err := r.lastUsedEpoch(ctx, r.maxEpoch-1)
 	r.maxEpoch = used + 1
 	return err
+}
+
+// fenceCuts fences the end of each epoch that this restore or an interrupted one has cut. If the
+// missing object was lost rather than late, its writer is already past the fence at the cut.
+// It leaves the earliest cut in r.cut.
+func (r *restorer) fenceCuts(ctx context.Context) error {
+	cuts := []Cut{r.cut}
+	for _, fence := range slices.Backward(r.restoreFences) {
+		if fence.Position().Before(r.newest) {
+			continue // a restore that cuts the log finishes with a checkpoint
+		}
+		cut, err := r.cutAtFence(ctx, fence)
+		if err != nil {
+			return err
+		}
+		cuts = append(cuts, cut)
+	}
+	for _, cut := range cuts {
+		if cut.Objects == 0 {
+			continue
+		}
+		if _, err := r.fenceEnd(ctx, cut.At.Epoch, r.by); err != nil {
+			return err
+		}
+		r.cut = cut
+	}
+	return nil
 }

@@ -105,6 +105,8 @@ type walker struct {
 	lastOpen        *Header   // see readFirst
 	damaged         []Damage
 	cut             Cut
+	restoreFences   []*Header         // where earlier restores have ended an opened epoch
+	ownFence        *Header           // the last one that this walker has put
 	referenced      map[Position]bool // objects that the loaded checkpoint needs; nil: not tracked
 	verified        map[objectID]bool // intact objects of ancestors, shared by the audits of one List
 	onFence         func(Position)
@@ -535,6 +537,9 @@ func (w *walker) takeFence(ctx context.Context, h *Header) error {
 	}
 	if w.onFence != nil {
 		w.onFence(w.pos)
+	}
+	if generation, _ := lineage.AfterRestore(w.generation); h.Generation == generation && h.Seq > 0 && h != w.ownFence {
+		w.restoreFences = append(w.restoreFences, h)
 	}
 	w.fences++
 	w.updating = w.updating || h.Writer == tempFencer
