@@ -130,7 +130,8 @@ var mutants = []mutant{
 		name: "a batch is answered before its sync",
 		file: "cache/write.go",
 		from: "_, err = o.submit(l.record(), due, callback)",
-		to:   "o.batch.ready = func(bool) {}\n\tif _, err = o.submit(l.record(), due, callback); err == nil {\n\t\to.waiter = nobody\n\t\tready(true)\n\t}",
+		to:   "if _, err = o.submit(l.record(), due, nobody); err == nil {\n\t\tready(true)\n\t}",
+		also: []edit{{"cache/write.go", "if o.waiter != callback {", "if o.batch.ready == nil {"}},
 		test: engineCrash,
 	},
 	{
