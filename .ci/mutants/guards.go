@@ -13,7 +13,7 @@ func init() {
 		{
 			name: "delay: a repeated group displaces a snapshot",
 			file: "gateway/internal/snapshot/prune.go",
-			from: "= s.WholePeriods",
+			from: "= s.WholePeriods != nil && s.WholePeriods()",
 			to:   "= false",
 			test: test{pkg: "./gateway", run: "TestRepeatedGroupDisplacesNoSnapshot"},
 		},

@@ -23,7 +23,7 @@ func init() {
 			file: "cluster/replication/verify.go",
 			from: "case !usable || awaited:",
 			to:   "case !usable || awaited && matched < majority(len(n.cfg.Replicas)):",
-			test: test{pkg: "./gateway", run: "TestTwoNodesStartFromEarlierDisks"},
+			test: scenario("outvoted"),
 		},
 		{
 			name: "start: a replica cuts records silently after an unverified start",
