@@ -105,29 +105,36 @@ func (w *walker) cutHere(ctx context.Context) error {
 	return err
 }
 
+// countBeyond counts the objects that follow at in its epoch, up to a fence, and reports whether there is one.
+func (w *walker) countBeyond(ctx context.Context, at Position) (objects int, fenced bool, _ error) {
+	beyond, err := listPositions(ctx, w.b, logPrefix(w.id), epochDir(at.Epoch), LogKey(w.id, at))
+	if err != nil {
+		return 0, false, err
+	}
+	for i, p := range beyond {
+		if h, err := readHeader(ctx, w.b, w.id, p, -1); err != nil && !unreadable(err) {
+			return 0, false, err
+		} else if err == nil && h.Kind == KindFence {
+			return i, true, nil
+		}
+	}
+	return len(beyond), false, nil
+}
+
 // cutAtFence returns the cut that an earlier restore made with this fence, or the zero Cut.
 func (w *walker) cutAtFence(ctx context.Context, fence *Header) (Cut, error) {
 	at := fence.Position()
-	beyond, err := listPositions(ctx, w.b, logPrefix(w.id), epochDir(at.Epoch), LogKey(w.id, at))
-	if err != nil || len(beyond) == 0 {
+	objects, fenced, err := w.countBeyond(ctx, at)
+	if err != nil || objects == 0 {
 		return Cut{}, err
-	}
-	objects := 0 // up to the fence at the end of the epoch
-	for _, p := range beyond {
-		if h, err := readHeader(ctx, w.b, w.id, p, -1); err != nil && !unreadable(err) {
-			return Cut{}, err
-		} else if err == nil && h.Kind == KindFence {
-			break
-		}
-		objects++
 	}
 	next, err := nextOpen(ctx, w.b, w.id, at.Epoch)
 	switch {
-	case err != nil || objects == 0:
+	case err != nil:
 		return Cut{}, err
 	case next != nil && next.Generation < fence.Generation:
 		return Cut{}, nil // the former site has continued from its journal
-	case next != nil && objects == len(beyond):
+	case next != nil && !fenced:
 		return Cut{}, nil // late uploads: a restore that sees a cut fences the end before it opens an epoch
 	}
 	return Cut{at, objects}, nil

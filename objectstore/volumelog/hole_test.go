@@ -180,3 +180,71 @@ func TestRestoreReportsNoEarlierCut(t *testing.T) {
 		})
 	}
 }
+
+// pastALostObject returns an owner that has stored objects 1 to 3, of which the bucket has lost 2.
+func pastALostObject(t *testing.T) (*memBucket, *owner, Position) {
+	b, hole := newMemBucket(), Position{Epoch: 1, Seq: 2}
+	a, _ := attach(t, b, uuid.New(), want(1, 1, 0), "a")
+	a.record(t, Settings{UploadAhead: 2})
+	a.puts(3)
+	b.set(LogKey(a.id, hole), nil)
+	return b, a, hole
+}
+
+// A fence in the hole discards all that follows it, so the former owner must have been stopped by then.
+func TestInterruptedRestoreStopsTheOwnerBeforeItCuts(t *testing.T) {
+	for nth := 2; ; nth++ {
+		b, a, hole := pastALostObject(t)
+		failing := faulty.Wrap(b)
+		failing.Add(faulty.Fault{Op: objectstore.OpPut, Nth: nth, Err: objectstore.ErrDenied})
+		if _, _, err := Restore(ctx, failing, a.id, NewIdentity(uuid.New()), Replay{}); err == nil {
+			return
+		}
+		wantErr(t, a.put(4, 4, 4), ErrFenced)
+		if _, state := restore(t, b, a.id, "d"); state.Cut != (Cut{hole, 1}) {
+			t.Errorf("put %d: %+v", nth, state.Cut)
+		}
+	}
+}
+
+// The former owner uploads after the restore has found the hole, and before its first fence.
+func TestRestoreLooksAgainBeforeItCuts(t *testing.T) {
+	racing := func(t *testing.T, uploads int, refill bool) (*memBucket, *owner, Position) {
+		b, a, hole := pastALostObject(t)
+		b.hook = func(op, _ string) error {
+			if op == "put" {
+				b.hook = nil
+				a.puts(uploads)
+				if _, body := a.object(2, 2, 2); refill {
+					b.set(LogKey(a.id, hole), body)
+				}
+			}
+			return nil
+		}
+		return b, a, hole
+	}
+	t.Run("counts the upload", func(t *testing.T) {
+		b, a, hole := racing(t, 1, false)
+		if _, state := restore(t, b, a.id, "d"); state.Cut != (Cut{hole, 2}) {
+			t.Errorf("%+v", state.Cut)
+		}
+	})
+	t.Run("refuses a proven loss", func(t *testing.T) {
+		b, a, hole := racing(t, 2, false)
+		_, _, err := Restore(ctx, b, a.id, NewIdentity(uuid.New()), Replay{})
+		wantGapAt(t, err, LogKey(a.id, hole))
+		if b.body(LogKey(a.id, hole)) != nil {
+			t.Error("the lost object cannot be copied back")
+		}
+	})
+	t.Run("takes a late object", func(t *testing.T) {
+		b, a, _ := racing(t, 1, true)
+		if _, state := restore(t, b, a.id, "d"); state.Cut != (Cut{}) || state.LSN != 4 {
+			t.Errorf("%+v", state)
+		}
+		wantErr(t, a.put(5, 5, 5), ErrFenced)
+		if _, state := restore(t, b, a.id, "e"); state.Cut != (Cut{}) || state.LSN != 4 {
+			t.Errorf("the next restore: %+v", state)
+		}
+	})
+}

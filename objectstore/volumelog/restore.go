@@ -1,6 +1,7 @@
 package volumelog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -99,6 +100,7 @@ type restorer struct {
 	walker
 	options   RestoreOptions
 	by        Identity
+	stopped   uint64 // the last epoch whose end was fenced because of a hole
 	truncated error
 	missing   []Damage
 }
@@ -161,10 +163,10 @@ func (r *restorer) prepare(ctx context.Context) error {
 // closeEpochs replays the log and fences every epoch below maxEpoch.
 func (r *restorer) closeEpochs(ctx context.Context) error {
 	if r.truncated == nil {
-		err := r.walk(ctx, r.maxEpoch, r.fencer(r.by, 0, Attributes{}))
+		err := r.walk(ctx, r.maxEpoch, r.fence)
 		r.maxEpoch = max(r.maxEpoch, r.pos.Epoch) // past a range fence
 		if err == nil {
-			return r.fenceCuts(ctx)
+			return r.fenceEarlierCuts(ctx)
 		}
 		if !r.options.AllowLoss || !errors.Is(err, objectstore.ErrCorrupt) || r.attributes == (Attributes{}) {
 			return err
@@ -194,11 +196,28 @@ func (r *restorer) closeEpochs(ctx context.Context) error {
 	return err
 }
 
-// fenceCuts fences the end of each epoch that this restore or an interrupted one has cut. If the
-// missing object was lost rather than late, its writer is already past the fence at the cut.
-// It leaves the earliest cut in r.cut.
-func (r *restorer) fenceCuts(ctx context.Context) error {
-	cuts := []Cut{r.cut}
+// fence ends an epoch at the walker's position. At a hole, it first fences the end of the epoch,
+// because the writer of a lost object is already past it. It then returns errTaken, so that the
+// walker judges the hole again with all that the writer has stored.
+func (r *restorer) fence(ctx context.Context) (*Header, error) {
+	if r.cut.At == r.pos {
+		if r.stopped != r.pos.Epoch {
+			r.stopped = r.pos.Epoch
+			_, err := r.fenceEnd(ctx, r.pos.Epoch, r.by)
+			return nil, cmp.Or(err, errTaken)
+		}
+		objects, _, err := r.countBeyond(ctx, r.pos)
+		if err != nil {
+			return nil, err
+		}
+		r.cut.Objects = max(objects, 1) // a fence alone also shows that an object is missing
+	}
+	return r.fencer(r.by, 0, Attributes{})(ctx)
+}
+
+// fenceEarlierCuts finds the cuts of interrupted restores, and leaves the earliest in r.cut. It fences
+// the end of their epochs, which releases up to 0.5.0 did last.
+func (r *restorer) fenceEarlierCuts(ctx context.Context) error {
 	for _, fence := range slices.Backward(r.restoreFences) {
 		if fence.Position().Before(r.newest) {
 			continue // a restore that cuts the log finishes with a checkpoint
@@ -206,11 +225,7 @@ func (r *restorer) fenceCuts(ctx context.Context) error {
 		cut, err := r.cutAtFence(ctx, fence)
 		if err != nil {
 			return err
-		}
-		cuts = append(cuts, cut)
-	}
-	for _, cut := range cuts {
-		if cut.Objects == 0 {
+		} else if cut.Objects == 0 {
 			continue
 		}
 		if _, err := r.fenceEnd(ctx, cut.At.Epoch, r.by); err != nil {
