@@ -32,6 +32,9 @@ func (t simTurn) expectFrom(b *modelBucket, v *modelVolume) *modelArrival {
 	if stored.floor != nil {
 		a.content, a.kept = v.since(stored.floor...), stored.snapshots
 	}
+	if !stored.damaged && v.inheritsFromRivalsIn(b) {
+		stored.damaged, stored.rolledBack = true, true
+	}
 	a.damaged = stored.damaged || trial.err != nil && v.everDamaged()
 	t.site.arrivals = append(those(t.site.arrivals, func(x *modelArrival) bool { return x.modelVolume != v }), a)
 	return a
@@ -39,6 +42,16 @@ func (t simTurn) expectFrom(b *modelBucket, v *modelVolume) *modelArrival {
 
 func (v *modelVolume) everDamaged() bool {
 	return slices.ContainsFunc(v.copies, func(c *modelCopy) bool { return c.damaged })
+}
+
+// inheritsFromRivalsIn reports whether two sites still upload an ancestor to b, because a rollback has
+// erased its restore there. The one that wins discards the other's snapshots, and their clones' pins.
+func (v *modelVolume) inheritsFromRivalsIn(b *modelBucket) bool {
+	survivors := v.in(b).survivors
+	return slices.ContainsFunc(survivors, func(c *modelCopy) bool {
+		isRival := func(other *modelCopy) bool { return other.modelVolume == c.modelVolume && other.site != c.site }
+		return c.modelVolume != v && c.bucket == b && slices.ContainsFunc(survivors, isRival)
+	})
 }
 
 // persist repeats a request while a site may be starting or failing over.
