@@ -110,18 +110,33 @@ func TestParentIsPurgedDuringAnOutage(t *testing.T) {
 	})
 }
 
+// An owner that has not opened its epoch leaves up to two fences at the end of the log.
 func TestDeletedVolumeIsCompleted(t *testing.T) {
-	run(t, nil, func(r *rig) {
-		r.to.Down(objectstore.ErrTransient)
-		v := r.create("v")
-		s := v.Status()
-		d, err := volumelog.PrepareDeletion(r.ctx, r.first, v.ID(), volumelog.Owner{Nodes: []uuid.UUID{v.Uploaded().Writer.Node}, Epoch: s.Epoch, Generation: s.Generation})
-		r.must(errors.Join(err, r.engine.Forget(r.ctx, v.ID(), nil, false), d.Put(r.ctx, r.set.Tap(r.from))))
-		r.restart()
-		r.to.Down(nil)
-		time.Sleep(time.Minute)
-		r.rehearse(v.ID(), cache.RestoreOptions{})
-	})
+	for fences := range 3 {
+		t.Run(fmt.Sprint(fences, " fences"), func(t *testing.T) {
+			run(t, nil, func(r *rig) {
+				r.to.Down(objectstore.ErrTransient)
+				v := r.create("v")
+				s := v.Status()
+				d, err := volumelog.PrepareDeletion(r.ctx, r.first, v.ID(), volumelog.Owner{Nodes: []uuid.UUID{v.Uploaded().Writer.Node}, Epoch: s.Epoch, Generation: s.Generation})
+				r.must(errors.Join(err, r.engine.Forget(r.ctx, v.ID(), nil, false), d.Put(r.ctx, r.set.Tap(r.from))))
+				denying := faulty.Wrap(r.first)
+				denying.Add(faulty.Fault{Op: objectstore.OpPut, Nth: fences + 1, Err: objectstore.ErrDenied})
+				replay := volumelog.Replay{Keys: volumelog.NewKeys(v.ID(), r.keys, false)}
+				_, _, err = volumelog.RestoreWith(r.ctx, denying, v.ID(), volumelog.NewIdentity(uuid.New()), replay, volumelog.RestoreOptions{Lineage: true})
+				if !errors.Is(err, objectstore.ErrDenied) {
+					t.Errorf("the restore was not interrupted: %v", err)
+				}
+				r.restart()
+				r.to.Down(nil)
+				time.Sleep(time.Minute)
+				if job := r.mirror.tasks.orphans.Status(); job.Err != nil {
+					t.Error(job.Err)
+				}
+				r.rehearse(v.ID(), cache.RestoreOptions{})
+			})
+		})
+	}
 }
 
 func TestFailingSweepRetriesOneVolume(t *testing.T) {

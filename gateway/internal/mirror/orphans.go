@@ -49,10 +49,7 @@ func (m *Mirror) copyOrphans(ctx context.Context) error {
 		if listed || closing {
 			continue
 		}
-		d, failed := volumelog.ReadDeletion(ctx, m.From, id) // nil for another site's volume
-		if d != nil {
-			_, failed = m.pair.Sync(ctx, id, d.Epoch)
-		}
+		failed := m.copyOrphan(ctx, id)
 		if errors.Is(failed, volumelog.ErrOutOfTurn) { // an ancestor that is not copied yet shows its own lag
 			failed = jobs.Wait(failed)
 		}
@@ -62,6 +59,22 @@ func (m *Mirror) copyOrphans(ctx context.Context) error {
 			m.orphans[id] = true
 			m.mu.Unlock()
 		}
+	}
+	return err
+}
+
+// copyOrphan copies a volume if its last owner has deleted it, and so none that another site owns.
+func (m *Mirror) copyOrphan(ctx context.Context, id uuid.UUID) error {
+	d, err := volumelog.ReadDeletion(ctx, m.From, id)
+	if d == nil {
+		return err
+	}
+	if _, err = m.pair.Sync(ctx, id, d.Epoch); !errors.Is(err, volumelog.ErrFenced) {
+		return err
+	}
+	// If the record still counts, the fence is that of an owner which has never opened its epoch.
+	if d, err = volumelog.ReadDeletion(ctx, m.From, id); d != nil {
+		_, err = m.pair.Sync(ctx, id, 0)
 	}
 	return err
 }
