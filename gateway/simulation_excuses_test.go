@@ -99,10 +99,11 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 }
 
 // namesDamagedOrphan reports whether a problem is about the damaged source of a volume that the site
-// no longer lists, and the model knows of that damage.
+// no longer lists, and the model knows of that damage. The mirror may have an object that the source lost.
 func (t simTurn) namesDamagedOrphan(p api.Problem) bool {
+	damaged := strings.Contains(p.Detail, "the source is damaged") || strings.Contains(p.Detail, "the source lacks volumes/")
 	for _, m := range t.site.state.Mirrors {
-		if strings.HasSuffix(p.ID, ":"+m.Name) && strings.Contains(p.Detail, "the source is damaged") {
+		if strings.HasSuffix(p.ID, ":"+m.Name) && damaged {
 			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
 				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && v.restsOnDamage(t.bucketAt(m.Source))
 			})
