@@ -43,10 +43,10 @@ func Restore(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Ide
 // RestoreWith takes the volume over from its bucket alone. It replays the log, and opens an epoch
 // above all existing ones with the next multiple of LineageStride as its generation.
 //
-// Damage is reported before the current owner is fenced, with an error that Is
-// objectstore.ErrCorrupt. ErrNoVolume means that the bucket does not hold the volume. ErrFenced
-// means that other owners took the chosen epoch and wrote a checkpoint in each of several attempts.
-// Other errors are those of Attach. Call ExamineRecords first.
+// Damage Is objectstore.ErrCorrupt. It is reported before the current owner is fenced, unless only
+// that owner's last uploads prove it. ErrNoVolume means that the bucket does not hold the volume.
+// ErrFenced means that other owners took the chosen epoch and wrote a checkpoint in each of several
+// attempts. Other errors are those of Attach. Call ExamineRecords first.
 func RestoreWith(ctx context.Context, b objectstore.Bucket, id uuid.UUID, writer Identity, replay Replay, o RestoreOptions) (*Writer, State, error) {
 	if id == uuid.Nil || writer.Nonce == uuid.Nil {
 		return nil, State{}, invalidf("no volume or no writer identity")
