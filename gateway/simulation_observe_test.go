@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // modelArrival is a volume that a command may add to a site, even if the command fails.
@@ -84,11 +85,14 @@ func (s *simulation) observe(site *modelSite) {
 	}
 	for _, c := range site.copies {
 		if !slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.UUID == c.id }) {
-			if !c.leaving && !c.mayPurge() {
+			unexplained := !c.leaving && !c.mayPurge()
+			if unexplained && site.state.Standby.Role != catalog.HandingOver {
 				s.failf("%s has disappeared, although it was live or held", c)
 			}
 			s.tracef("  %s is gone", c)
-			c.unlist()
+			if c.unlist(); unexplained && !c.lossAccepted { // a release can commit after its handover has timed out
+				s.checkClaim("a handover", c, s.bucketAt(site.state.Standby.URL))
+			}
 		}
 	}
 	for _, listed := range volumes {
