@@ -38,8 +38,21 @@ func (t simTurn) mirrorExcuse() string {
 		return "damaged in the mirror"
 	case t.follows():
 		return "a standby does not mirror"
+	case t.awaitsFencedAncestor(b):
+		return "an ancestor was taken over by another site"
 	}
 	return ""
+}
+
+// awaitsFencedAncestor reports whether a clone has come from another site, which has also taken over an
+// ancestor that this site still lists. Nobody copies that ancestor to b until it is deleted or restored here.
+func (t simTurn) awaitsFencedAncestor(b *modelBucket) bool {
+	for v := t.c.parent; v != nil && t.c.copies[0].site != t.site; v = v.parent {
+		if c := t.site.copyOf(v.id); c != nil && c.fenced && c.bucket != b {
+			return true
+		}
+	}
+	return false
 }
 
 // snapshotExcuse allows for a mirror that has copied a damaged snapshot with a volume whose later writes
