@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -51,6 +52,8 @@ type Network struct {
 	subnet     byte
 	interfaces []*Interface
 	listeners  map[string]*listener
+	lastDial   time.Time
+	burst      int // of dials at lastDial
 }
 
 // New returns a network that lasts until the test ends.
@@ -173,6 +176,9 @@ func (i *Interface) DialContext(ctx context.Context, _, address string) (net.Con
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+	if i.net.inLongBurst() {
+		runtime.Gosched()
+	}
 	i.net.mu.Lock()
 	defer i.net.mu.Unlock()
 	l := i.net.listeners[address]
@@ -189,6 +195,19 @@ func (i *Interface) DialContext(ctx context.Context, _, address string) (net.Con
 	l.at.conns = append(l.at.conns, far)
 	l.backlog <- far
 	return near, nil
+}
+
+// inLongBurst counts a dial, and reports whether very many have come at this instant. The replay build
+// has no time slices, so a loop that redials must yield, or it starves the goroutine that would end it.
+// Raft's leadership transfer has such a loop during a shutdown.
+func (n *Network) inLongBurst() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if now := time.Now(); !now.Equal(n.lastDial) {
+		n.lastDial, n.burst = now, 0
+	}
+	n.burst++
+	return n.burst > 1000
 }
 
 type listener struct {
