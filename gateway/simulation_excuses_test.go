@@ -97,8 +97,8 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return "restored in the mirror"
 	case p.ID == "bucket_damaged:snapshots":
 		return ofVolumes(simTurn.snapshotExcuse)
-	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesDamagedOrphan(p):
-		return "deleted, and damaged in its bucket"
+	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesUncopyableOrphan(p):
+		return "deleted, and damaged in its bucket or forked in the mirror"
 	}
 	switch p.Code {
 	case api.ProblemSiteTakenOver, api.ProblemStandbyBehind, api.ProblemStandbyNotReady:
@@ -111,14 +111,17 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 	return ofVolumes(simTurn.volumeExcuse)
 }
 
-// namesDamagedOrphan reports whether a problem is about the damaged source of a volume that the site
-// no longer lists, and the model knows of that damage. The mirror may have an object that the source lost.
-func (t simTurn) namesDamagedOrphan(p api.Problem) bool {
-	damaged := strings.Contains(p.Detail, "the source is damaged") || strings.Contains(p.Detail, "the source lacks volumes/")
+// namesUncopyableOrphan reports whether a problem is about a volume that the site no longer lists, and the
+// model knows why it cannot be copied: its source is damaged, or the mirror has another site's history of it.
+func (t simTurn) namesUncopyableOrphan(p api.Problem) bool {
+	differs := strings.Contains(p.Detail, "the source lacks volumes/")
+	damaged := differs || strings.Contains(p.Detail, "the source is damaged")
 	for _, m := range t.site.state.Mirrors {
-		if strings.HasSuffix(p.ID, ":"+m.Name) && damaged {
+		if strings.HasSuffix(p.ID, ":"+m.Name) {
+			livedThere := func(c *modelCopy) bool { return c.site != t.site && c.bucket.url == m.URL }
 			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
-				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && v.restsOnDamage(t.bucketAt(m.Source))
+				explained := damaged && v.restsOnDamage(t.bucketAt(m.Source)) || differs && slices.ContainsFunc(v.copies, livedThere)
+				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && explained
 			})
 		}
 	}
