@@ -19,12 +19,5 @@ func init() {
 			to:   "if h.Sources != nil || h.PayloadBytes == 0 {",
 			test: disasters,
 		},
-		{
-			name: "O9: thinning takes a past snapshot for a present one",
-			file: dir + "thin_write.go",
-			from: " && !snapshot.IsPast() {",
-			to:   " {",
-			test: test{pkg: "./cache", run: "TestThinningKeepsPastSnapshots"},
-		},
 	}...)
 }

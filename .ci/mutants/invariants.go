@@ -18,13 +18,6 @@ func init() {
 			test: powerCut,
 		},
 		{
-			name: "invariants: the journal's ledger keeps written entries",
-			file: "cache/journal/commit.go",
-			from: "j.space.queued -= cost",
-			to:   "j.space.queued -= cost - 1",
-			test: journal("TestRelease"),
-		},
-		{
 			name: "invariants: the pool counts the memory of retired segments",
 			file: "cache/internal/pool/segment.go",
 			from: "ix.memory -= s.memory()",

@@ -13,96 +13,9 @@ func journal(run string) test   { return test{pkg: "./cache/journal", run: run} 
 func engine(run string) test    { return test{pkg: "./cache", run: run} }
 func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", run: run} }
 
-// The text that is changed must occur exactly once: whoever changes the code brings the list along.
+// mutants lists the planted bugs. Each proves a campaign, a model or a guard of persistence. For an
+// ordinary test, it is enough to see it fail once. The text to change must occur exactly once.
 var mutants = []mutant{
-	// Fair shares.
-	{
-		name: "shares: the journal commits in order of arrival",
-		file: "cache/op.go",
-		from: "o.v, o.entry.Independent = v, true",
-		to:   "o.v = v",
-		test: engine("TestSmallWriteDoesNotWaitBehindBulk"),
-	},
-	{
-		name: "shares: large writes take all memory",
-		file: "cache/engine.go",
-		from: "e.arena.Size()/8*7",
-		to:   "e.arena.Size()*8",
-		test: engine("TestSmallWriteDoesNotWaitBehindBulk"),
-	},
-	{
-		name: "shares: heavy volumes fill the journal",
-		file: "cache/room.go",
-		from: "c |= journal.Heavy",
-		to:   "",
-		test: engine("TestQuietVolumeBesideBacklogs"),
-	},
-	{
-		name: "shares: all volumes upload as one",
-		file: "cache/engine.go",
-		from: "fair.Flow{Volume: v.id}",
-		to:   "fair.Flow{}",
-		test: engine("TestQuietVolumeBesideBacklogs"),
-	},
-	// What a platform driver relies on.
-	{
-		name: "driver: a detach leaves commands running",
-		file: "gateway/internal/admin/hosts/fence.go",
-		from: "return v.Unit.AbortCommands(ctx, a.opt.Frontend.Detached(v.ID))",
-		to:   "_ = v\n\treturn nil",
-		test: test{pkg: "./gateway", run: "TestDetachEndsCommandsInFlight"},
-	},
-	{
-		name: "driver: the owner executes what a stale node forwards",
-		file: "gateway/mode.go",
-		from: "n.member.GuardForwarded(n.front.AdmitForwarded)",
-		to:   "",
-		test: test{pkg: "./gateway", run: "TestOwnerRefusesWhatAStaleNodeForwards"},
-	},
-	{
-		name: "driver: a purge ignores an undelete",
-		file: "gateway/internal/volume/trash.go",
-		from: " || entry.Trash != seen",
-		to:   "",
-		test: test{pkg: "./gateway/internal/volume", run: "TestUndeleteAtTheLastMoment"},
-	},
-	{
-		name: "driver: a UUID escapes the scope",
-		file: "gateway/api/confine.go",
-		from: "if !found || !c.Includes(v.GivenName()) {",
-		to:   "if !found {",
-		test: test{pkg: "./gateway", run: "TestScopedTokenOnEveryRoute/standalone"},
-	},
-	{
-		name: "driver: a reply names what is outside the scope",
-		file: "gateway/api/confine.go",
-		from: "return c.redact(result), redactError(err, v.Name)",
-		to:   "return result, redactError(err, v.Name)",
-		test: test{pkg: "./gateway", run: "TestScopedTokenOnEveryRoute/standalone"},
-	},
-
-	// A schedule deletes only what has expired.
-	{
-		name: "a schedule prunes manual snapshots",
-		file: "gateway/internal/snapshot/prune.go",
-		from: "return s.Schedule == schedule",
-		to:   "return strings.HasPrefix(s.Name, schedule)",
-		test: test{pkg: "./gateway/internal/snapshot", run: "TestSkippedHourAndDowntime"},
-	},
-	{
-		name: "a leftover displaces a complete group",
-		file: "gateway/internal/snapshot/prune.go",
-		from: " && !kept[s.Name]",
-		to:   "",
-		test: test{pkg: "./gateway/internal/snapshot", run: "TestLeftoverDoesNotDisplaceAGroup"},
-	},
-	{
-		name: "a clock that is behind expires all snapshots",
-		file: "internal/retention/retention.go",
-		from: "range future {",
-		to:   "range future[:0] {",
-		test: test{pkg: "./internal/retention", run: "TestDowntimeAndWrongClocksExpireLittle"},
-	},
 
 	// An answer stands for its level (P1, P3).
 	{
@@ -193,13 +106,6 @@ var mutants = []mutant{
 		test: powerCut,
 	},
 	{
-		name: "a batch that does not continue the one before it is accepted",
-		file: "cache/journal/scan.go",
-		from: "if h.number != c.number || h.prevCRC != c.prev {",
-		to:   "if false {",
-		test: journal("TestOpenRefuses"),
-	},
-	{
 		name: "a start does not sync what it replays",
 		file: "cache/journal/recover.go",
 		from: "if err := s.out.SyncData(); err != nil {",
@@ -212,20 +118,6 @@ var mutants = []mutant{
 		from: "case whole:\n\t\treturn *c, before.next, nil",
 		to:   "case whole:\n\t\treturn *c, 0, nil",
 		test: journal("TestFailedSyncLies"),
-	},
-	{
-		name: "the place of a torn batch that was dropped is not wiped",
-		file: "cache/journal/recover.go",
-		from: "if s.next < s.blocks {",
-		to:   "if s.next < s.blocks && false {",
-		test: journal("TestDroppedBatchIsWiped"),
-	},
-	{
-		name: "a record that the bucket has is replayed once more",
-		file: "cache/recover.go",
-		from: "if LSN(p.LSN) <= at {",
-		to:   "if LSN(p.LSN) < at {",
-		test: engine("TestReplayContinuesTheHomeMap"),
 	},
 	{
 		name: "two destages are swapped: an object that is there counts before the one that it follows",
@@ -278,20 +170,6 @@ var mutants = []mutant{
 		test: oldMaps,
 	},
 	{
-		name: "an idle volume's place is not said again before its last segment goes",
-		file: "cache/space.go",
-		from: "if err := e.stand(ctx, all, gen); errors.Is(err, ErrClosed) {",
-		to:   "if err := error(nil); errors.Is(err, ErrClosed) {",
-		test: engine("TestOldHomeMapOfAnIdleVolume"),
-	},
-	{
-		name: "another history with the same LSNs is taken over from the bucket",
-		file: "cache/attach.go",
-		from: "if rec.Epoch > epoch {",
-		to:   "if rec.Epoch > epoch && false {",
-		test: engine("TestSetBack"),
-	},
-	{
 		name: "a loss does not raise the generation",
 		file: "cache/recover.go",
 		from: "if lost != \"\" {\n\t\tv.generation++\n\t}",
@@ -305,77 +183,14 @@ var mutants = []mutant{
 		to:   "if v.lost.CompareAndSwap(true, false) && false {",
 		test: engine("TestLossIsReportedAfterARestart|TestJournalLost"),
 	},
-	{
-		name: "a write may exceed the dirty budget",
-		file: "cache/budget.go",
-		from: "return b.used+n <= b.limit",
-		to:   "return b.used < b.limit",
-		test: engine("TestDirtyBudget"),
-	},
 
 	// What is read is what was written.
-	{
-		name: "checksums of the journal's payload are ignored",
-		file: "cache/journal/read.go",
-		from: "if sumOf(b[i*BlockSize:(i+1)*BlockSize]) != sums[i] {",
-		to:   "if sumOf(b[i*BlockSize:(i+1)*BlockSize]) != sums[i] && false {",
-		test: journal("TestTear"),
-	},
-	{
-		name: "the checksum of a batch's header is ignored",
-		file: "cache/journal/format.go",
-		from: "if int(n) != len(region)/BlockSize || h.crc != regionCRC(region) {",
-		to:   "if int(n) != len(region)/BlockSize {",
-		test: journal("TestRot$"),
-	},
-	{
-		name: "checksums of frames in the bucket are ignored",
-		file: "objectstore/internal/format/frame.go",
-		from: "got != want {",
-		to:   "got != want && false {",
-		test: volumelog("TestFramesDamage"),
-	},
-	{
-		name: "checksums of the read cache are ignored",
-		file: "cache/readcache/media.go",
-		from: "good := got == n && sumOf(buf[:n]) == sum",
-		to:   "good := got == n && sumOf(buf[:n])|sum == sumOf(buf[:n])|sum",
-		test: test{pkg: "./cache/readcache", run: "TestDamagedMedia"},
-	},
 	{
 		name: "the disk tier ignores corruption",
 		file: "cache/readcache/disk_read.go",
 		from: "p.Found = diff == 0",
 		to:   "p.Found = diff>>contentBits == 0",
 		test: engineCrash,
-	},
-	{
-		name: "the disk tier serves an abandoned history",
-		file: "cache/internal/tier/lineage.go",
-		from: "PutUint64(id[:], l.writers[i].Nonce)",
-		to:   "PutUint64(id[:], l.writers[i].Nonce&0)",
-		test: engine("TestCacheOfAnAbandonedHistoryMisses"),
-	},
-	{
-		name: "a replica caches writes that were never committed",
-		file: "cache/tier.go",
-		from: "!b.Matches(h, v.home.Keys)",
-		to:   "false",
-		test: engine("TestDivergentJournalIsNotCached"),
-	},
-	{
-		name: "records of the maps from another version are accepted",
-		file: "cache/homemap/meta.go",
-		from: "case le.Uint16(rec[4:]) != metaVersion:",
-		to:   "case le.Uint16(rec[4:]) != metaVersion && false:",
-		test: test{pkg: "./cache/homemap", run: "TestMetaVersion"},
-	},
-	{
-		name: "the version of the maps' records is another, and their layout is not",
-		file: "cache/homemap/meta.go",
-		from: "metaVersion = 2",
-		to:   "metaVersion = 3",
-		test: test{pkg: "./cache/homemap", run: "TestMetaVersion"},
 	},
 
 	// Nothing of an older owner reaches the bucket (P4).
@@ -422,79 +237,7 @@ var mutants = []mutant{
 		test: test{pkg: "./objectstore", run: "TestDirSyncs"},
 	},
 
-	// A host delays only itself.
-	{
-		name: "hosts: a miss keeps its buffers beyond the share",
-		file: "cache/read.go",
-		from: "err == nil && !b.host.TryTake()",
-		to:   "false",
-		test: engine("TestSlowHostsDelayOnlyThemselves"),
-	},
-	{
-		name: "hosts: a miss counts against the share",
-		file: "cache/read.go",
-		from: "r.host.Release()",
-		to:   "",
-		test: engine("TestMissesDoNotCountAgainstTheHost"),
-	},
-	{
-		name: "hosts: a write that awaits its data holds what ack=memory may run ahead",
-		file: "cache/room.go",
-		from: "p.Ack == Memory && share == nil",
-		to:   "p.Ack == Memory",
-		test: engine("TestSlowHostsDelayOnlyThemselves"),
-	},
-	{
-		name: "hosts: a write waits for room with its share",
-		file: "cache/room.go",
-		from: "if share != nil {",
-		to:   "if false {",
-		test: engine("TestStalledVolumeLeavesTheHostsShare"),
-	},
-	{
-		name: "hosts: a write that has waited for room exceeds the share",
-		file: "cache/room.go",
-		from: "if share.TryTake() {",
-		to:   "if share.TryTake() || true {",
-		test: engine("TestStalledVolumeLeavesTheHostsShare"),
-	},
-	{
-		name: "hosts: each further session adds to the share",
-		file: "internal/hostshare/hostshare.go",
-		from: "return h.held < limit",
-		to:   "return true",
-		test: test{pkg: "./internal/hostshare", run: "TestHostsStayWithinTheStatedBound"},
-	},
-	{
-		name: "hosts: the forwarder counts no buffers",
-		file: "gateway/forward/forwarder.go",
-		from: "(*hostshare.Session)(&m.call.nexus)",
-		to:   "nil",
-		test: test{pkg: "./gateway/forward", run: "TestDeadHostsLeaveBuffers"},
-	},
-	{
-		name: "hosts: limited LUNs fill the window",
-		file: "iser/iscsi/crowding.go",
-		from: "s.limited(lun) || ",
-		to:   "",
-		test: test{pkg: "./iser/iscsi", run: "TestLimitedLUNsShareHalfOfTheWindow"},
-	},
-	{
-		name: "hosts: a fetched write waits for ever for the data of another",
-		file: "iser/iscsi/fetched.go",
-		from: "f.timer.Reset(fetchedDelay)",
-		to:   "",
-		test: test{pkg: "./iser/tcp", run: "TestFetchedWritesShareACommit"},
-	},
-
 	// Commands that another node forwards.
-	{
-		name: "forwarding: who has sent a command hears of a lost connection while the owner still executes it",
-		file: "gateway/forward/forwarder.go",
-		from: "v.Passed(passed, epoch)",
-		to:   "cancel()",
-		test: test{pkg: "./gateway/forward", run: "TestAbortWaitsForTheOwner/cut"},
-	},
 	{
 		name: "forwarding: an owner is ready before the commands of the connection before have ended",
 		file: "gateway/forward/owner.go",
@@ -503,70 +246,10 @@ var mutants = []mutant{
 		test: forwarding,
 	},
 	{
-		name: "forwarding: what the owner said last is lost with the connection",
-		file: "gateway/forward/forwarder.go",
-		from: "case e = <-c.events: // it came just before",
-		to:   "case e = <-c.events:\n\t\t\t\tif e.kind != result {\n\t\t\t\t\tcontinue\n\t\t\t\t}",
-		test: test{pkg: "./gateway/forward", run: "TestDataThatArrivedBeforeACut"},
-	},
-	{
 		name: "forwarding: a write is executed in another epoch than it was sent for",
 		file: "cache/room.go",
 		from: "ok && epoch != v.officeEpoch.Load()",
 		to:   "ok && epoch == 0",
 		test: engine("TestWriteOfAnEpoch"),
-	},
-
-	// The standby site.
-	{
-		name: "a follower continues in a history with another writer",
-		file: "cache/standby.go",
-		from: "l.Require(own.At(at.LSN)); err != nil {",
-		to:   "l.Require(own.At(at.LSN)); err != nil && l.Has(own.At(0)) {",
-		test: engine("TestFollowerNeverMixesHistories"),
-	},
-	{
-		name: "a former site's dirty writes do not count as diverged",
-		file: "cache/diverged.go",
-		from: "Comparison{fork.Restored, last.LSN > fork.LSN}",
-		to:   "Comparison{fork.Restored, false}",
-		test: engine("TestCompareWithAnotherSite"),
-	},
-
-	// Limits, and what operators are told.
-	{
-		name: "objects on their way take more memory than they may",
-		file: "cache/engine.go",
-		from: "o.ArenaBytes/2/o.MaxObjectBytes",
-		to:   "o.ArenaBytes/o.MaxObjectBytes",
-		test: engine("TestObjectMemory"),
-	},
-	{
-		name: "a writer that waits for room does not count as slowed",
-		file: "cache/budget.go",
-		from: "b.ramp > 0 && (b.head != nil || float64(b.used) >= rampStart*float64(b.limit))",
-		to:   "b.ramp > 0 && float64(b.used) >= rampStart*float64(b.limit)",
-		test: engine("TestSlowedByALargeWrite"),
-	},
-	{
-		name: "a full budget that was announced once is never announced again",
-		file: "cache/forecast.go",
-		from: "f.told, f.eased = told-1, now",
-		to:   "f.told, f.eased = told, now",
-		test: engine("TestBudgetFillsIsToldAgain"),
-	},
-	{
-		name: "a UUID goes before the name of a volume",
-		file: "gateway/internal/rules/volumes.go",
-		from: "entry := s.Volume(name)\n\tif entry == nil {\n\t\tif id, err := uuid.Parse(name); err == nil {\n\t\t\tentry = s.VolumeByID(id)\n\t\t}\n\t}",
-		to:   "id, err := uuid.Parse(name)\n\tentry := s.VolumeByID(id)\n\tif err != nil || entry == nil {\n\t\tentry = s.Volume(name)\n\t}",
-		test: test{pkg: "./gateway/internal/rules", run: "TestNameThatIsAUUID"},
-	},
-	{
-		name: "replacement: two interrupted attempts make the name ambiguous",
-		file: "cluster/replace.go",
-		from: "if latest(n) != latest(old) {",
-		to:   "if latest(n) != latest(old) || len(found) > 2 {",
-		test: test{pkg: "./gateway", run: "TestReplacementCanBeInterruptedRepeatedly"},
 	},
 }

@@ -25,27 +25,6 @@ func init() {
 			test: collection,
 		},
 		{
-			name: "O2: old wrapped keys are deleted although the newest holds another key",
-			file: dir + "survey_records.go",
-			from: " || c.w.keys.Loaded() && !c.w.keys.wrappedIn(&record)",
-			to:   "",
-			test: test{pkg: "./objectstore/volumelog", run: "TestOldRecordsStayUnlessTheNewestReadsBack"},
-		},
-		{
-			name: "O2: a mirror deletes old records although its newest is corrupt",
-			file: dir + "mirror_delete.go",
-			from: "} else if ok {",
-			to:   "} else if ok || true {",
-			test: test{pkg: "./objectstore/volumelog", run: "TestMirrorKeepsOldRecordsUnlessItsNewestReadsBack"},
-		},
-		{
-			name: "O2: the settings of the history's epochs are deleted",
-			file: dir + "roots.go",
-			from: "first = min(first, anchor.Epoch)",
-			to:   "first = max(first, anchor.Epoch)",
-			test: test{pkg: "./objectstore/volumelog", run: "TestRecordsOfPastTermsAreCollected"},
-		},
-		{
 			name: "O2: a purged clone releases a pin that its own clones need",
 			file: dir + "pins.go",
 			from: "if q.Inherits {",

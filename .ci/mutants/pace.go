@@ -2,22 +2,7 @@ package main
 
 func init() {
 	cluster := func(run string) test { return test{pkg: "./cluster", run: run} }
-	gateway := func(run string) test { return test{pkg: "./gateway", run: run} }
 	mutants = append(mutants, []mutant{
-		{
-			name: "pace: timeouts ignore slow disks",
-			file: "cluster/pace.go",
-			from: "syncs*min(time.Duration(p), maxPace)",
-			to:   "0",
-			test: gateway("TestColdClusterServesOnSlowDisks"),
-		},
-		{
-			name: "pace: one stalled disk slows the cluster",
-			file: "cluster/pace.go",
-			from: "min(voters/2, len(reachable)-1)",
-			to:   "len(reachable)-1",
-			test: cluster("TestOneStalledDiskDoesNotSlowThePace"),
-		},
 		{
 			name: "pace: a renewal ends before the lease that the node holds",
 			file: "cluster/lease.go",
@@ -38,13 +23,6 @@ func init() {
 			from: "!m.Lease().Holds(time.Now())",
 			to:   "false",
 			test: cluster("TestExtension"),
-		},
-		{
-			name: "pace: leases lapse when all disks turn slow",
-			file: "cluster/extend.go",
-			from: "return slow && ",
-			to:   "return !slow && ",
-			test: gateway("TestClusterTurnsSlowAndBack"),
 		},
 	}...)
 }

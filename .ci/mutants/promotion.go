@@ -5,13 +5,6 @@ func init() {
 	const admin, records = "gateway/internal/admin/", "gateway/internal/standby/records.go"
 	mutants = append(mutants, []mutant{
 		{
-			name: "promotion: a first copy that begins after the check is restored",
-			file: "gateway/internal/buckets/copies.go",
-			from: "if err == nil && !seen {",
-			to:   "if err == nil && !seen && false {",
-			test: test{pkg: "./gateway/internal/buckets", run: "TestFirstCopyThatBeginsDuringTheCheckIsNotRestored"},
-		},
-		{
 			name: "sites: a promotion drops the protection of a deleted volume",
 			file: admin + "switchover/steps.go",
 			from: "Protected: x.Protected}",

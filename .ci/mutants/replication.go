@@ -179,20 +179,6 @@ func init() {
 			test: test{pkg: "./gateway", run: "TestRevertedNodeDoesNotVote$"},
 		},
 		{
-			name: "replication: a slow replica stays out although the majority needs it",
-			file: dir + "insync.go",
-			from: "!n.placed(m.Node) || m.Node != n.id && !n.keepsUp(m)",
-			to:   "!n.placed(m.Node)",
-			test: scenario("avoid"),
-		},
-		{
-			name: "cluster: a node is called slow although its peers are as slow",
-			file: "cluster/slow.go",
-			from: "slowFactor*usual, ",
-			to:   "",
-			test: test{pkg: "./cluster", run: "TestSlowNodeVerdicts$"},
-		},
-		{
 			name: "replication: a replica answers before its promise is synced",
 			file: dir + "replica.go",
 			from: "r.agreed && !r.attached && n.durable >= r.mark",
@@ -228,25 +214,11 @@ func init() {
 			test: replicated("100"),
 		},
 		{
-			name: "replication: a replica that was loaded follows an owner who does not know all of that",
-			file: dir + "replica.go",
-			from: "if e > n.state.Promised {",
-			to:   "if false {",
-			test: scenario("newer"),
-		},
-		{
 			name: "replication: a node that gives up its log keeps its incarnation",
 			file: dir + "replica.go",
 			from: "n.state.Incarnation = n.state.Incarnation.next()",
 			to:   "",
 			test: scenario("loading"),
-		},
-		{
-			name: "replication: a record that comes again and is another one is not noticed",
-			file: dir + "replica.go",
-			from: "have != 0 && m.Sum != 0 && have != m.Sum",
-			to:   "have != have",
-			test: scenario("checksum"),
 		},
 		{
 			name: "replication: records that were lost on the way are not missed",
@@ -256,25 +228,11 @@ func init() {
 			test: replicated("100"),
 		},
 		{
-			name: "replication: the window is not kept",
-			file: dir + "owner.go",
-			from: "n.opt.Window-min(n.opt.Window, under)",
-			to:   "n.opt.Window+under",
-			test: scenario("window"),
-		},
-		{
 			name: "replicator: a node that gave up what it had of a volume passes for who it was",
 			file: "cluster/replicator/volume.go",
 			from: "len(c.InSync) == 1 && ",
 			to:   "",
 			test: test{pkg: "./cluster/replicator", run: "TestFirstNode$"},
-		},
-		{
-			name: "replicator: the last owner of a stopping cluster is not asked for an end record",
-			file: "cluster/replicator/stop.go",
-			from: "r.leaving.Store(true)",
-			to:   "",
-			test: test{pkg: "./gateway", run: "TestOrderlyStopReportsNoLoss$"},
 		},
 		{
 			name: "cache: an end record counts after a later epoch has begun",

@@ -4,12 +4,12 @@ package main
 // seeds, which have several sites.
 var simulated = test{pkg: "./gateway", run: "TestSimulation$/[13579]$", env: []string{"ISERGATE_SEEDS=1200"}, replay: true}
 
-// simulatedByDefault is for the bugs that the seeds of make test must find.
+// simulatedByDefault is for the bugs that the default seeds must find.
 var simulatedByDefault = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=12"}, replay: true}
 
 // These changes let a mirror delete on evidence from another bucket.
 func init() {
-	const dir, sweeper = "objectstore/volumelog/", "gateway/internal/mirror/deletions.go"
+	const dir = "objectstore/volumelog/"
 	mutants = append(mutants, []mutant{
 		{
 			name: "sites: a mirror's deletions ignore a clone that lives there",
@@ -21,15 +21,6 @@ func init() {
 				{dir + "mirror_pins.go", "kept || err != nil {", "true || kept || err != nil {"},
 			},
 			test: simulated,
-		},
-		{
-			name: "mirror: a delayed purge knows the writer only by node and generation",
-			file: dir + "mirror_delete.go",
-			from: "owner, err := b.claim(ctx, id, t.Node, source.Writers)",
-			to: `owner, err := b.claim(ctx, id, t.Node, source.Writers)
-				if err != nil { owner, err = Owner{Nodes: source.Last.Nodes, Generation: source.Last.Generation, IgnoreHolds: true}, nil }`,
-			also: []edit{{sweeper, "livesThere := ", "livesThere := false && "}},
-			test: test{pkg: "./gateway/internal/mirror", run: "TestPurgeSpares"},
 		},
 	}...)
 }

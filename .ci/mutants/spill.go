@@ -10,13 +10,6 @@ func init() {
 			test: powerCut,
 		},
 		{
-			name: "spill: a volume that has caught up stays in the manifest",
-			file: "cache/journal/retain.go",
-			from: " || !maps.Equal(from, s.from) {",
-			to:   " {",
-			test: journal("TestRetainSurvivesPowerCutAtEveryStep"),
-		},
-		{
 			name: "spill: a manifest that may be durable is not replaced",
 			file: "cache/journal/retain.go",
 			from: " || s.unsure || ",
@@ -36,13 +29,6 @@ func init() {
 			from: "keep.From[h.id] = h.first",
 			to:   "keep.From[h.id] = gen",
 			test: engine("TestLaggingVolumeStopsNoNeighbour"),
-		},
-		{
-			name: "spill: files are written before the upgrade is finalized",
-			file: "cache/spill.go",
-			from: "case s.e.FormatLevel() >= formatLevel4:",
-			to:   "case s.e.FormatLevel() >= 0:",
-			test: engine("TestHolderIsNamedBelowLevel4"),
 		},
 	}...)
 }

@@ -32,19 +32,5 @@ func init() {
 			to:   "if start.Lacks(cut.Tail) && false {",
 			test: test{pkg: "./gateway", run: "TestUnverifiedStartReportsALoss"},
 		},
-		{
-			name: "start: a slow bucket counts as silent",
-			file: start,
-			from: "v.home.Requests.Load() == before",
-			to:   "before >= 0",
-			test: test{pkg: "./gateway", run: "TestSlowBucketIsAskedBeforeServing"},
-		},
-		{
-			name: "start: volumes that were set back stop one at a time",
-			file: "cache/internal/destage/retry.go",
-			from: "d.home.Gate.Note(nil, turn, since) // the bucket has answered",
-			to:   "//",
-			test: test{pkg: "./gateway", run: "TestSetBackVolumesStopTogether"},
-		},
 	}...)
 }
