@@ -4,7 +4,6 @@
 //	go run ./.ci/mutants                 every change; a table at the end, and exit code 1 if one was not noticed
 //	go run ./.ci/mutants -run REGEXP     those whose name matches
 //	go run ./.ci/mutants -skip REGEXP    those whose name does not match
-//	go run ./.ci/mutants -shard 1/2      the first half of the list
 //	go run ./.ci/mutants -record         also notes in seeds.json which seed has found each change
 //	go run ./.ci/mutants -check          only that each change still applies; takes a second
 package main
@@ -83,7 +82,7 @@ type event struct {
 
 // said is a line of a test's, and beside one that is no finding.
 var (
-	said   = regexp.MustCompile(`^\s*\w+_test\.go:\d+: (.*)`)
+	said   = regexp.MustCompile(`^\s*\w+\.go:\d+: (.*)`)
 	beside = regexp.MustCompile(`^(seed \d+$|campaign: )`)
 )
 
@@ -102,7 +101,11 @@ func runTest(ctx context.Context, t test, files map[string][]byte) (o outcome, e
 	if len(t.args) > 0 {
 		args = append(append(args, "-args"), t.args...)
 	}
-	cmd := exec.CommandContext(ctx, "go", args...)
+	goCommand := "go"
+	if t.replay {
+		goCommand = filepath.Join(dir, "go") // written by .ci/overlay
+	}
+	cmd := exec.CommandContext(ctx, goCommand, args...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) } // the test too, and not go alone
 	cmd.Env = append(append(os.Environ(), "ISERGATE_SYSTEM=1"), t.env...)
@@ -230,12 +233,7 @@ func run(ctx context.Context) error {
 	record := flag.Bool("record", false, "note in "+seedsFile+" which seed has found each change")
 	only := flag.String("run", "", "regular expression: only the changes whose name matches")
 	skip := flag.String("skip", "^$", "regular expression: leave out the changes whose name matches")
-	shard := flag.String("shard", "1/1", "I/N: only part I of the list, divided into N parts")
 	flag.Parse()
-	var part, parts int
-	if _, err := fmt.Sscanf(*shard, "%d/%d", &part, &parts); err != nil || part < 1 || part > parts {
-		return fmt.Errorf("invalid -shard %q: use a value such as 1/2", *shard)
-	}
 	wanted, err := regexp.Compile(*only)
 	if err != nil {
 		return err
@@ -254,7 +252,7 @@ func run(ctx context.Context) error {
 	}
 	var list []mutant
 	stale := 0
-	for _, m := range mutants[len(mutants)*(part-1)/parts : len(mutants)*part/parts] {
+	for _, m := range mutants {
 		if !wanted.MatchString(m.name) || skipped.MatchString(m.name) {
 			continue
 		}
