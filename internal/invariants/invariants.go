@@ -1,4 +1,4 @@
-// Package invariants asserts the numbered invariants of the DESIGN.md files, in test binaries only.
+// Package invariants asserts the numbered invariants of the DESIGN.md files, in tests only.
 //
 // A package keeps its assertions in invariants.go, in functions that first test Enabled. An assertion
 // that holds allocates nothing.
@@ -7,13 +7,29 @@ package invariants
 import (
 	"cmp"
 	"fmt"
+	"os"
 	"runtime/debug"
 	"slices"
+	"strings"
 	"testing"
 )
 
-// Enabled is true in a binary that "go test" has built. A build tag would compile every package twice.
-var Enabled = testing.Testing()
+// Enabled is true in a test binary that runs no benchmarks, and in a program that was linked with
+// LinkerFlag. A build tag would compile every package twice.
+var Enabled = linked != "" || testing.Testing() && !runsBenchmarks(os.Args[1:])
+
+// LinkerFlag, in the -ldflags of "go build", makes a program assert its invariants.
+const LinkerFlag = "-X github.com/isergate/isergate/internal/invariants.linked=1"
+
+var linked string
+
+// runsBenchmarks reads the arguments itself, because package testing parses them after initialization.
+func runsBenchmarks(args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool {
+		name, _, _ := strings.Cut(arg, "=")
+		return name == "-test.bench"
+	})
+}
 
 // True ends the process unless ok. The rule begins with the invariant's number.
 func True(rule string, ok bool) {

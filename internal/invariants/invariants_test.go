@@ -1,6 +1,7 @@
 package invariants
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"strings"
@@ -11,7 +12,7 @@ func TestAssertionsThatHoldAllocateNothing(t *testing.T) {
 	n := int64(1000)
 	allocations := testing.AllocsPerRun(100, func() {
 		n++
-		True("X1: enabled in tests", Enabled)
+		True("X1: true", n > 0)
 		Equal("X2: equal", n, n)
 		Ordered("X3: ordered", 0, n, n, n+1)
 	})
@@ -38,6 +39,29 @@ func TestFailureCannotBeRecovered(t *testing.T) {
 		out, err := child.CombinedOutput()
 		if text := string(out); err == nil || !strings.Contains(text, "panic: broken invariant "+want) || !strings.Contains(text, t.Name()) {
 			t.Errorf("want %q with the caller's stack, got %v:\n%s", want, err, out)
+		}
+	}
+}
+
+func TestEnabledInTestsOnly(t *testing.T) {
+	const variable = "PRINT_ENABLED"
+	if os.Getenv(variable) != "" {
+		fmt.Println(Enabled)
+		return
+	}
+	t.Setenv(variable, "1")
+	for _, c := range []struct {
+		want    string
+		command []string
+	}{
+		{"true", []string{os.Args[0], "-test.run", t.Name(), "-test.benchtime=1x"}},
+		{"false", []string{os.Args[0], "-test.run", t.Name(), "-test.bench=."}},
+		{"false", []string{"go", "run", "./testdata/enabled"}},
+		{"true", []string{"go", "run", "-ldflags", LinkerFlag, "./testdata/enabled"}},
+	} {
+		out, err := exec.Command(c.command[0], c.command[1:]...).Output()
+		if err != nil || !strings.HasPrefix(string(out), c.want) {
+			t.Errorf("%q printed %q (%v), want %s", c.command, out, err, c.want)
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -98,40 +97,55 @@ func judge(t testing.TB, open oracle.Factory, h *oracle.History, keep oracle.Kee
 	return r
 }
 
+// fewestChecked is the least number of acknowledged operations that a test of them must check.
+const fewestChecked = 20
+
+func wantChecked(t testing.TB, acknowledged uint64) {
+	t.Helper()
+	if acknowledged < fewestChecked {
+		t.Fatalf("only %d acknowledged operations were checked, want at least %d", acknowledged, fewestChecked)
+	}
+}
+
+// writeAndKill runs the writer until it has fewestChecked acknowledgements, however slow the machine
+// is. It calls kill after the given number of further ones, or after the given time if that comes first.
+func writeAndKill(t testing.TB, open oracle.Factory, o oracle.Options, further uint64, within time.Duration, kill func()) (oracle.Result, error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	due, killNow := context.WithCancel(ctx)
+	killed := make(chan struct{})
+	context.AfterFunc(due, func() {
+		kill()
+		cancel()
+		close(killed)
+	})
+	var acked atomic.Uint64
+	o.OnAck = func(uint64) {
+		switch acked.Add(1) {
+		case fewestChecked + further:
+			killNow()
+		case fewestChecked:
+			time.AfterFunc(within, killNow)
+		}
+	}
+	res, err := oracle.Run(ctx, open, o)
+	if due.Err() == nil {
+		t.Log("the writer ended before the kill:", err)
+	}
+	killNow()
+	<-killed
+	wantChecked(t, res.Acknowledged)
+	return res, err
+}
+
 // writeUntilKilled runs the writer and kills the gateway after a random number of acknowledgements, or at a random time.
 func (g *gatewayProcess) writeUntilKilled(h *oracle.History, rng *rand.Rand, by ...transport) oracle.Result {
 	g.t.Helper()
-	ctx, cancel := context.WithCancel(g.t.Context())
-	defer cancel()
-	_, before := h.Counts()
-	after := 1 + rng.Uint64N(600)
-	within := time.Duration(1+rng.IntN(1500)) * time.Millisecond
-	kill := make(chan struct{}, 1)
-	killed := make(chan struct{})
-	go func() {
-		defer close(killed)
-		timer := time.NewTimer(within)
-		defer timer.Stop()
-		select {
-		case <-kill:
-		case <-timer.C:
-		}
-		g.kill()
-		cancel()
-	}()
-	res, err := oracle.Run(ctx, g.opener(crashTarget, 0, by...), oracle.Options{
+	further, within := rng.Uint64N(600), time.Duration(1+rng.IntN(1500))*time.Millisecond
+	res, err := writeAndKill(g.t, g.opener(crashTarget, 0, by...), oracle.Options{
 		History: h, Workers: 16, Sessions: max(2, len(by)), Seed: rng.Uint64(),
 		ZeroShare: 30, UnmapShare: 50, SameShare: 30, FlushShare: 30, ReadShare: 100, FUAShare: 50,
-		OnAck: func(n uint64) {
-			if n-before >= after {
-				select {
-				case kill <- struct{}{}:
-				default:
-				}
-			}
-		},
-	})
-	<-killed
+	}, further, within, g.kill)
 	if v := (*oracle.Violation)(nil); errors.As(err, &v) {
 		g.t.Fatal(err)
 	}
@@ -210,6 +224,7 @@ func TestDataDirectoryLost(t *testing.T) {
 			rounds, rng := crashRounds(t, testtier.Soak.Pick(2, 30))
 			g := newGateway(t, "--open").start()
 			g.run("volume", "create", "crash", "--size", "16MiB", "--ack", level, "--flush", level, "--target", crashTarget)
+			g.run("drain") // the bucket has the volume, however early the kill comes
 			h := newHistory(t, rng)
 			var acked, lost uint64
 			for range rounds {
@@ -220,10 +235,6 @@ func TestDataDirectoryLost(t *testing.T) {
 				g.start()
 				r := g.try("volume", "restore", "--from", g.bucket(), "--volume", "crash", "--output", "json")
 				if r.code != exitOK {
-					if strings.Contains(r.stderr, "there is no volume") && (level == "local" || acked+res.Acknowledged == 0) {
-						t.Logf("killed before the first object: %s", strings.TrimSpace(r.stderr))
-						return
-					}
 					t.Fatalf("restore: exit %d\n%s", r.code, r.stderr)
 				}
 				var report struct {

@@ -242,7 +242,7 @@ mount -t cgroup2 none /sys/fs/cgroup && mkdir /sys/fs/cgroup/gateway && echo +me
 // tryStart starts the gateway; it returns what it says if it does not serve.
 func (c *diskCampaign) tryStart() error {
 	c.t.Helper()
-	c.m.gateway = c.m.Start(`echo $$ >/run/gateway.pid; echo max >/sys/fs/cgroup/gateway/memory.max; echo $$ >/sys/fs/cgroup/gateway/cgroup.procs
+	c.m.serve(c.t, `echo $$ >/run/gateway.pid; echo max >/sys/fs/cgroup/gateway/memory.max; echo $$ >/sys/fs/cgroup/gateway/cgroup.procs
 exec /run/isergate serve --config /run/config.yaml --data-dir /disk/data --bucket file:///bucket --portal 0.0.0.0:3260 --open`)
 	deadline := time.After(labtest.Limit)
 	for {

@@ -84,10 +84,7 @@ func newGatewayOn(t testing.TB, home, settings string, args ...string) *gatewayP
 			g.kill()
 		}
 		text, _ := os.ReadFile(filepath.Join(dir, "log"))
-		// A killed process cannot report a race through its exit code.
-		if _, report, found := strings.Cut(string(text), "WARNING: DATA RACE"); found {
-			t.Errorf("data race in the gateway:%.8000s", report)
-		}
+		checkLog(t, string(text))
 		if t.Failed() {
 			t.Logf("log of the gateway:\n%s", digest(string(text)))
 		}

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/invariants"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
 	"github.com/isergate/isergate/iser/lab/labtest"
@@ -80,7 +81,7 @@ func installBinary(path string, race bool) error {
 		}
 		return os.WriteFile(path, program, 0o755)
 	}
-	build := exec.Command("go", "build", "-ldflags=-w", fmt.Sprint("-race=", race), "-o", path, repoRoot+"/cmd/isergate")
+	build := exec.Command("go", "build", linkerFlags(), fmt.Sprint("-race=", race), "-o", path, repoRoot+"/cmd/isergate")
 	if !race {
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	}
@@ -88,6 +89,25 @@ func installBinary(path string, race bool) error {
 		return fmt.Errorf("go build: %w\n%s", err, out)
 	}
 	return nil
+}
+
+// linkerFlags make a gateway assert its invariants, unless a benchmark runs it.
+func linkerFlags() string {
+	if !invariants.Enabled {
+		return "-ldflags=-w"
+	}
+	return "-ldflags=-w " + invariants.LinkerFlag
+}
+
+// checkLog fails the test if a gateway has reported a bug. Its exit code does not show that, because
+// tests kill and restart gateways.
+func checkLog(t testing.TB, log string) {
+	t.Helper()
+	for _, mark := range []string{"WARNING: DATA RACE", "panic: broken invariant"} {
+		if _, report, found := strings.Cut(log, mark); found {
+			t.Errorf("the gateway logged %s%.8000s", mark, report)
+		}
+	}
 }
 
 // stageBinary puts a statically linked isergate into dir, for the guest to run.

@@ -108,6 +108,7 @@ func TestLeaseSoak(t *testing.T) {
 	}
 	cancel()
 	running.Wait()
+	wantChecked(t, acked.Load())
 	t.Logf("campaign: lease %s for %v: %d operations verified, %.0f elections, at most %d MiB in the bucket",
 		lease, time.Since(began).Round(time.Second), acked.Load(), c.all[0].number("isergate_cluster_term")-term, stored>>20)
 	for i, w := range watches {

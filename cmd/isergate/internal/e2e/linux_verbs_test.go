@@ -26,7 +26,7 @@ func verbsGuest(t testing.TB) *labtest.Guest {
 
 func installVerbs(t testing.TB, g *labtest.Guest, name, pkg string, command ...string) {
 	program := filepath.Join(t.TempDir(), name)
-	build := exec.Command("go", append(command, "-tags=verbs,netgo,osusergo", "-ldflags=-s -w", "-o", program, repoRoot+"/"+pkg)...)
+	build := exec.Command("go", append(command, "-tags=verbs,netgo,osusergo", linkerFlags()+" -s", "-o", program, repoRoot+"/"+pkg)...)
 	build.Env = append(os.Environ(), "CGO_ENABLED=1")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v (.ci/install installs the headers)\n%s", build, err, out)

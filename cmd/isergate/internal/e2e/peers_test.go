@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"text/tabwriter"
@@ -300,29 +299,10 @@ func (y *score) rounds(t *testing.T, c contestant, rng *rand.Rand, rounds int) {
 	c.start(t)
 	defer func() { c.kill() }()
 	for range rounds {
-		ctx, cancel := context.WithCancel(t.Context())
-		after := 100 + rng.Int64N(900)
-		within := time.Duration(500+rng.IntN(2500)) * time.Millisecond
-		var acked atomic.Int64
-		enough, killed := make(chan struct{}, 1), make(chan struct{})
-		go func() {
-			defer close(killed)
-			select {
-			case <-enough:
-			case <-time.After(within):
-			}
-			c.kill()
-			cancel()
-		}()
-		res, err := oracle.Run(ctx, c.open, oracle.Options{
+		further, within := 100+rng.Uint64N(900), time.Duration(500+rng.IntN(2500))*time.Millisecond
+		res, err := writeAndKill(t, c.open, oracle.Options{
 			History: h, Workers: 4, Seed: rng.Uint64(), MaxBlocks: 4, FlushShare: 20, FUAShare: 20,
-			OnAck: func(uint64) {
-				if acked.Add(1) == after {
-					enough <- struct{}{}
-				}
-			},
-		})
-		<-killed
+		}, further, within, c.kill)
 		if v := (*oracle.Violation)(nil); errors.As(err, &v) {
 			y.wrong++
 		}

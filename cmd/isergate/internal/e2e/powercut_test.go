@@ -84,9 +84,16 @@ func powerOn(t *testing.T, d *disk) *machine {
 	m := &machine{Guest: bootGuest(t, lab.Options{Forward: []int{3260}, Disk: d.uri()})}
 	m.portal = m.Forwarded(3260)
 	m.Run("mkdir -p /disk && mount -t ext4 /dev/vdb /disk")
-	m.gateway = m.Start("exec /disk/isergate serve --config /disk/config.yaml --data-dir /disk/data --bucket file:///disk/bucket --portal 0.0.0.0:3260 --open")
+	m.serve(t, "exec /disk/isergate serve --config /disk/config.yaml --data-dir /disk/data --bucket file:///disk/bucket --portal 0.0.0.0:3260 --open")
 	m.isergate(t, "status --wait 5m")
 	return m
+}
+
+// serve starts the gateway with a script, and checks its log when the test ends.
+func (m *machine) serve(t *testing.T, script string) {
+	gateway := m.Start(script)
+	t.Cleanup(func() { checkLog(t, gateway.Output()) })
+	m.gateway = gateway
 }
 
 func (m *machine) isergate(t *testing.T, args string) {

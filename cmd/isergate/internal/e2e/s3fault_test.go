@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -205,6 +206,7 @@ func (c *faultCampaign) run(t *testing.T, rounds int, much func(round int) []fau
 		}
 	}
 	stopCollecting()
+	wantChecked(t, c.acked)
 	// The bucket catches up with no hand moved.
 	p.Set()
 	began := time.Now()
@@ -272,9 +274,11 @@ func (c *faultCampaign) write(h *oracle.History, faults []faultproxy.Fault) orac
 	for _, f := range faults {
 		before[f] = c.p.Injected(f)
 	}
+	var acked atomic.Uint64
 	killed := make(chan struct{})
 	go func() {
 		defer close(killed)
+		poll(3*time.Minute, func() bool { return c.acked+acked.Load() >= fewestChecked }) // run checks the count
 		began := time.Now()
 		waits := func(f faultproxy.Fault) bool { return onPut(f) && c.p.Injected(f) == before[f] }
 		for ran := time.Duration(0); ran < within || ran < atMost && slices.ContainsFunc(faults, waits); ran = time.Since(began) {
@@ -286,6 +290,7 @@ func (c *faultCampaign) write(h *oracle.History, faults []faultproxy.Fault) orac
 	res, err := oracle.Run(ctx, g.opener(crashTarget, 0), oracle.Options{
 		History: h, Workers: 16, Sessions: 2, Seed: c.rng.Uint64(),
 		ZeroShare: 30, UnmapShare: 50, SameShare: 30, FlushShare: 30, ReadShare: 100, FUAShare: 50,
+		OnAck: func(uint64) { acked.Add(1) },
 	})
 	<-killed
 	if v := (*oracle.Violation)(nil); errors.As(err, &v) {

@@ -92,6 +92,7 @@ func TestReferenceSiteRuns(t *testing.T) {
 	s.checkUsage(before, after, s.usageOfLast(3*time.Minute))
 	load.stop()
 	s.end()
+	wantChecked(t, load.writes.Load())
 	t.Logf("campaign: %s\n%s", load.summary(), s.report())
 	s.step("background work", s.checkWork)
 	s.checkData(files)
