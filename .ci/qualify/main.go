@@ -1,12 +1,11 @@
-// Command qualify runs every tier of tests, and prints one table of results. A result counts for as
-// long as the inputs of its part stay the same.
+// Command qualify runs the long tests in parts, and prints one table of results. A result counts for
+// the source tree on which its part ran.
 //
-//	go run ./.ci/qualify                runs the parts that have not passed with their present inputs
+//	go run ./.ci/qualify                runs the parts that a release needs, unless they have passed
 //	go run ./.ci/qualify PART...        runs these parts, even if they have passed
 //	go run ./.ci/qualify -table         runs nothing
-//	go run ./.ci/qualify -inputs PART   lists the inputs of a part, or else of all parts
 //
-// It exits with 0 if the named parts, or else all parts, have passed with their present inputs.
+// It exits with 0 if the named parts, or else those that a release needs, have passed on this tree.
 package main
 
 import (
@@ -20,10 +19,12 @@ import (
 	"os/exec"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 )
 
 // qualification is a run in the checkout that is the working directory.
@@ -43,13 +44,13 @@ func (q qualification) run(ctx context.Context, names []string, tableOnly bool) 
 			return err
 		}
 	}
-	source, err := readTree()
+	tree, err := output("git", "rev-parse", "HEAD^{tree}")
 	if err != nil {
 		return err
 	}
 	q.parts = slices.Clone(q.parts)
-	for i, p := range q.parts {
-		q.parts[i].key = source.key(p)
+	for i := range q.parts {
+		q.parts[i].key = tree + "-" + runtime.Version()
 	}
 	wanted, err := q.find(names)
 	if err != nil {
@@ -63,39 +64,29 @@ func (q qualification) run(ctx context.Context, names []string, tableOnly bool) 
 		if len(names) == 0 {
 			pending = notPassed()
 		}
+		began := time.Now()
 		err = q.runAll(ctx, head, pending)
+		if len(pending) > 0 {
+			fmt.Fprintf(q.out, "The run took %.0f minutes.\n", time.Since(began).Minutes())
+		}
 	}
-	q.results.printTable(q.out, q.parts)
+	q.results.printTable(q.out, slices.DeleteFunc(slices.Clone(q.parts), func(p part) bool {
+		return !p.release && !slices.Contains(names, p.name) && q.results.read(p).Verdict == notRun
+	}))
 	if n := len(notPassed()); err == nil && n > 0 {
 		err = fmt.Errorf("%d of %d parts have not passed on %.8s", n, len(wanted), head)
 	}
 	return err
 }
 
-func (q qualification) printInputs(names []string) error {
-	wanted, err := q.find(names)
-	if err != nil {
-		return err
-	}
-	source, err := readTree()
-	if err != nil {
-		return err
-	}
-	for _, p := range wanted {
-		for _, input := range source.inputs(p) {
-			fmt.Fprintln(q.out, p.name, input)
-		}
-	}
-	return nil
-}
-
-// find returns the named parts, or all parts if there are no names.
+// find returns the named parts, or those that a release needs if there are no names.
 func (q qualification) find(names []string) ([]part, error) {
 	var known []string
 	var found []part
 	for _, p := range q.parts {
 		known = append(known, p.name)
-		if len(names) == 0 || slices.Contains(names, p.name) {
+		byDefault := len(names) == 0 && p.release
+		if byDefault || slices.Contains(names, p.name) {
 			found = append(found, p)
 		}
 	}
@@ -166,14 +157,11 @@ func output(args ...string) (string, error) {
 func main() {
 	state := cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(os.Getenv("HOME"), ".local/state"))
 	tableOnly := flag.Bool("table", false, "print the table and run nothing")
-	inputs := flag.Bool("inputs", false, "list the inputs of the parts and run nothing")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	planned, err := plan(parts, listTier)
 	q := qualification{planned, store(filepath.Join(state, "isergate/qualify")), os.Stdout}
-	if err == nil && *inputs {
-		err = q.printInputs(flag.Args())
-	} else if err == nil {
+	if err == nil {
 		err = q.run(ctx, flag.Args(), *tableOnly)
 	}
 	stop()

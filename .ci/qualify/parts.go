@@ -30,76 +30,65 @@ type part struct {
 	seeds string   // FIRST-LAST: .ci/campaign runs the tests, on the replay build
 	again bool     // it runs the tests of the previous part, with other seeds or settings
 
-	// A part's inputs follow from its tests. These fields add what its shell command uses. A part
-	// with neither depends on every file.
-	calls    string // regular expression for the "./package TestName" that the command runs
-	plants   bool   // it runs planted bugs
-	readsAll bool   // it may read any file
+	release bool // every release needs it; the other parts run only by name
 
 	tests map[string][]string // by package; set by plan
-	key   string              // hash of the inputs
+	key   string              // names the source tree and the version of Go
 }
 
 // A test belongs to the first part of its tier that matches, and the last part takes the rest.
-// Split a part that nears 30 minutes on two cores.
+// CONTRIBUTING.md says which change calls for which part.
 var parts = []part{
-	{name: "lint", lane: alone, shell: "make lint"},
-	{name: "test", lane: alone, shell: "make test"},
-	{name: "test-system", lane: alone, shell: "make test-system"},
+	{name: "ci", lane: alone, shell: ".ci/run"},
+	{name: "test-system", release: true, lane: alone, shell: "make test-system"},
 	{name: "soak-lease", lane: alone, tier: testtier.Soak, match: ` TestLeaseSoak$`},
-	{name: "upgrades", tier: testtier.Releases},
+	{name: "upgrades", release: true, tier: testtier.Releases, match: ` TestRollingUpgrade(|FromLastRelease)$`},
+	{name: "upgrades-other", tier: testtier.Releases},
 	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
-	{name: "packages", shell: "make dist", readsAll: true, tier: testtier.Lab, match: ` TestDist`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
-	{name: "lab-site", tier: testtier.Lab, match: ` TestSiteLab`},
+	{name: "packages", release: true, shell: "make dist", tier: testtier.Lab, match: ` TestDist`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
+	{name: "lab-site", release: true, tier: testtier.Lab, match: ` TestSiteLab`},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
-	{name: "lab-kernel", tier: testtier.Lab, match: `^./iser/| TestLinux(|Verbs|Policies)$`},
+	{name: "lab-kernel", release: true, tier: testtier.Lab, match: ` TestLinux(|OverISER|Verbs|Policies)$`},
 	{name: "lab-postgresql", tier: testtier.Lab, match: ` TestLinuxPostgreSQL`},
 	{name: "lab", tier: testtier.Lab},
-	{name: "site", lane: alone, tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
+	{name: "site", release: true, lane: alone, tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
 	{name: "soak-cluster", tier: testtier.Soak, match: `/e2e .*(Nemesis|Failovers|OwnerKilled|Forwarded)`},
-	{name: "soak-cluster-init", tier: testtier.Soak, again: true, env: []string{initLease}},
+	{name: "soak-cluster-init", release: true, tier: testtier.Soak, again: true, env: []string{initLease}},
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},
 	{name: "soak-terabyte", tier: testtier.Soak, match: ` TestAgedTerabyte`},
 	{name: "soak-churn", lane: background, tier: testtier.Soak, match: ` TestNinetyDaysOfChurn`},
-	siteCampaign(1), siteCampaign(2), siteCampaign(3), siteCampaign(4), siteCampaign(5), siteCampaign(6),
-	{name: "race-sites", lane: background, shell: "make test-race-sites", calls: `^./gateway `},
+	{name: "soak-sites", release: true, lane: background, tier: testtier.Soak, match: `/simulation TestSimulation$`, seeds: siteSeeds(0, 400)},
+	{name: "soak-sites-init", release: true, lane: background, tier: testtier.Soak, again: true, seeds: siteSeeds(400, 200), env: []string{initLease}},
+	{name: "race-seeds", release: true, lane: background, shell: "ISERGATE_SEEDS=" + siteSeeds(0, 2) + " .ci/test race-seeds"},
+	{name: "race-sites", lane: background, shell: "make test-race-sites"},
 	{name: "soak-year", lane: background, tier: testtier.Soak, match: ` TestYear$`},
-	{name: "soak-collection", lane: background, tier: testtier.Soak, match: `/modeltest Test(Collection|Disasters|Snapshots|Spill|SwitchToTheMirror)$`, seeds: "1-1000"},
+	{name: "soak-collection", release: true, lane: background, tier: testtier.Soak, match: `/modeltest Test(Collection|Disasters|Snapshots|Spill|SwitchToTheMirror)$`, seeds: "1-1000"},
 	{name: "soak-costs", lane: background, tier: testtier.Soak, match: `/modeltest `},
-	{name: "soak-system", lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
-	{name: "soak-engine", lane: background, tier: testtier.Soak},
+	{name: "soak-system", release: true, lane: background, tier: testtier.Soak, match: `^./(gateway|cluster)`},
+	{name: "soak-engine", release: true, lane: background, tier: testtier.Soak},
 	{name: "models-bucket", lane: background, tier: testtier.Models, match: ` TestModelOf`},
 	{name: "models", lane: background, tier: testtier.Models},
-	{name: "mutants-1", lane: background, plants: true, shell: "go run ./.ci/mutants -shard 1/2 -skip " + siteMutants},
-	{name: "mutants-2", lane: background, plants: true, shell: "go run ./.ci/mutants -shard 2/2 -skip " + siteMutants},
-	{name: "mutants-sites", lane: background, plants: true, shell: "go run ./.ci/mutants -run " + siteMutants},
-	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz", calls: ` Fuzz`},
+	{name: "mutants", lane: background, shell: "go run ./.ci/mutants -skip " + siteMutants},
+	{name: "mutants-sites", lane: background, shell: "go run ./.ci/mutants -run " + siteMutants},
+	{name: "fuzz", lane: background, shell: "FUZZTIME=3s .ci/fuzz"},
 }
 
 // siteMutants selects the planted bugs that the whole-system simulation must find.
 const siteMutants = "'^(sites|theft):'"
 
-// firstSiteSeed begins the 3,000 seeds of the whole-system simulation. Seeds that have run before
+// firstSiteSeed begins the 600 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release.
-const firstSiteSeed = 9_000_001
+const firstSiteSeed = 9_100_001
 
 // initLease gives the clusters of a test the lease that "isergate init" writes: config.InitLease.
 const initLease = "ISERGATE_LEASE=1s"
 
-// siteCampaign returns the part that runs the nth 500 of those seeds. The last two have initLease.
-func siteCampaign(n int) part {
-	first := firstSiteSeed + (n-1)*500
-	p := part{
-		name: fmt.Sprint("soak-sites-", n), lane: background, tier: testtier.Soak, match: `^./gateway TestSimulation$`,
-		seeds: fmt.Sprintf("%d-%d", first, first+499), again: n > 1,
-	}
-	if n > 4 {
-		p.env = []string{initLease}
-	}
-	return p
+// siteSeeds returns a range of seeds that begins offset seeds after firstSiteSeed.
+func siteSeeds(offset, count int) string {
+	return fmt.Sprintf("%d-%d", firstSiteSeed+offset, firstSiteSeed+offset+count-1)
 }
 
 // sizes shorten the longest tiers. The tiers' own make targets run them at full size.

@@ -59,9 +59,9 @@ func (c checkout) want(ctx context.Context, pattern string, names ...string) {
 
 func TestResumesAfterAnInterruption(t *testing.T) {
 	c := newCheckout(t,
-		part{name: "a", lane: alone, shell: "printf a >>$NOTES/ran"},
-		part{name: "b", shell: "printf b >>$NOTES/ran; [ -e $NOTES/began ] || exec sleep 600 >$NOTES/began"},
-		part{name: "c", shell: "printf c >>$NOTES/ran"})
+		part{name: "a", release: true, lane: alone, shell: "printf a >>$NOTES/ran"},
+		part{name: "b", release: true, shell: "printf b >>$NOTES/ran; [ -e $NOTES/began ] || exec sleep 600 >$NOTES/began"},
+		part{name: "c", release: true, shell: "printf c >>$NOTES/ran"})
 	ctx, interrupt := context.WithCancel(t.Context())
 	go func() {
 		defer interrupt()
@@ -85,14 +85,14 @@ func TestResultsBelongToTheirInputs(t *testing.T) {
 	ctx := t.Context()
 	t.Setenv("ISERGATE_BINARY", "another")
 	c := newCheckout(t,
-		part{name: "a", shell: "[ -e $NOTES/fixed ]"},
-		part{name: "b", lane: background, shell: `[ -z "$ISERGATE_BINARY" ]`})
+		part{name: "a", release: true, shell: "[ -e $NOTES/fixed ]"},
+		part{name: "b", release: true, lane: background, shell: `[ -z "$ISERGATE_BINARY" ]`})
 	first := c.commit()
 	c.want(ctx, "FAILED: exit status 1\nb .*passed.*1 of 2 parts have not passed")
 	c.shell("touch $NOTES/fixed")
 	c.want(ctx, `passed \(failed runs: 1\).*ok$`)
 	second := c.commit()
-	c.want(ctx, `a +\w+ +`+second[:8]+`.*b +\w+ +`+first[:8]+".*outdated, was passed.*1 outdated.*ok$", "a")
+	c.want(ctx, `a +`+second[:8]+`.*b +`+first[:8]+".*outdated, was passed.*1 outdated.*ok$", "a")
 	c.want(ctx, "^b: started.*2 of 2.*ok$")
 	c.shell("git revert --no-edit HEAD")
 	c.want(ctx, "^PART.*"+first[:8]+".*2 of 2.*ok$")
@@ -103,9 +103,31 @@ func TestResultsBelongToTheirInputs(t *testing.T) {
 	c.want(ctx, "^results name their commit.*new.go")
 }
 
+func TestOtherPartsRunOnlyByName(t *testing.T) {
+	c := newCheckout(t, part{name: "a", release: true, shell: "true"}, part{name: "b", shell: "false"})
+	c.want(t.Context(), "1 of 1 parts passed.*ok$")
+	c.want(t.Context(), "^b: started.*FAILED.*1 of 1 parts have not passed", "b")
+}
+
+func TestPartsCoverTheTreeAndAreDocumented(t *testing.T) {
+	t.Chdir("../..")
+	if _, err := plan(parts, listTier); err != nil {
+		t.Error(err)
+	}
+	guide, err := os.ReadFile("CONTRIBUTING.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range parts {
+		if !strings.Contains(string(guide), "`"+p.name+"`") {
+			t.Errorf("CONTRIBUTING.md does not say when to run part %s", p.name)
+		}
+	}
+}
+
 func TestChangeDuringARunIsNoPass(t *testing.T) {
 	for change, want := range map[string]string{"echo >>file": "M file", "git commit --allow-empty -m other": "checkout moved"} {
-		newCheckout(t, part{name: "a", shell: change}).want(t.Context(), "unfinished\n0 of 1.*"+want)
+		newCheckout(t, part{name: "a", release: true, shell: change}).want(t.Context(), "unfinished\n0 of 1.*"+want)
 	}
 }
 

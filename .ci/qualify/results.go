@@ -23,14 +23,14 @@ const (
 	notRun     verdict = "not run"
 )
 
-// result describes the last run of a part with one set of inputs.
+// result describes the last run of a part on one source tree.
 type result struct {
 	Verdict   verdict
 	Commit    string
 	Began     time.Time
 	Detail    string
 	Time, CPU time.Duration
-	Failures  int // of all runs with these inputs, so that a retry does not hide a flaky test
+	Failures  int // of all runs on this tree, so that a retry does not hide a flaky test
 }
 
 // store is a directory that holds PART/KEY.json and PART/KEY.log.
@@ -82,7 +82,7 @@ func (s store) openLog(p part) (*os.File, error) {
 	return log, nil
 }
 
-// newest returns a part's last result with any inputs.
+// newest returns a part's last result on any tree.
 func (s store) newest(p part) result {
 	newest := result{Verdict: notRun}
 	files, _ := os.ReadDir(filepath.Join(string(s), p.name)) // missing until the part has run
@@ -109,7 +109,7 @@ func (r result) String() string {
 func (s store) printTable(out io.Writer, parts []part) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	defer w.Flush()
-	fmt.Fprintln(w, "PART\tKEY\tCOMMIT\tMINUTES\tCPU\tRESULT")
+	fmt.Fprintln(w, "PART\tCOMMIT\tMINUTES\tCPU\tRESULT")
 	var current, outdated int
 	for _, p := range parts {
 		r, prefix := s.read(p), ""
@@ -122,7 +122,7 @@ func (s store) printTable(out io.Writer, parts []part) {
 				outdated++
 			}
 		}
-		fmt.Fprintf(w, "%s\t%.8s\t%.8s\t%.1f\t%.1f\t%s%s\n", p.name, p.key, cmp.Or(r.Commit, "-"), r.Time.Minutes(), r.CPU.Minutes(), prefix, r)
+		fmt.Fprintf(w, "%s\t%.8s\t%.1f\t%.1f\t%s%s\n", p.name, cmp.Or(r.Commit, "-"), r.Time.Minutes(), r.CPU.Minutes(), prefix, r)
 	}
 	fmt.Fprintf(w, "%d of %d parts passed, %d outdated. Logs are in %s.\n", current, len(parts), outdated, s)
 }
