@@ -41,6 +41,9 @@ var (
 	sitetest = []string{"internal/sitetest"}
 )
 
+// testsite is the harness of the gateway's tests. Like a test file, it may import anything.
+const testsite = "gateway/internal/testsite"
+
 var rules = []rule{
 	{
 		From:   []string{"internal/..."},
@@ -158,7 +161,7 @@ var rules = []rule{
 	},
 	{
 		From:   []string{"gateway/internal/..."},
-		Except: []string{"gateway/internal/admin/..."},
+		Except: []string{"gateway/internal/admin/...", "gateway/internal/seam"},
 		Never:  []string{"gateway", "gateway/internal/admin/..."},
 		Why:    "only the root package wires a node and its verbs",
 	},
@@ -166,6 +169,12 @@ var rules = []rule{
 		From:  []string{"gateway/internal/admin/..."},
 		Never: []string{"gateway", "gateway/internal/admin"},
 		Why:   "a part of admin declares what it needs",
+	},
+	{
+		From:   []string{"gateway/..."},
+		Except: []string{"gateway"},
+		Never:  []string{"gateway/internal/seam"},
+		Why:    "only tests reach into a node",
 	},
 	verbImports("base"),
 	verbImports("volumes"),
@@ -191,13 +200,13 @@ var rules = []rule{
 	},
 	{
 		From:   []string{"gateway/internal/..."},
-		Except: []string{"gateway/internal/admin", "gateway/internal/admin/hosts", "gateway/internal/member"},
+		Except: []string{"gateway/internal/admin", "gateway/internal/admin/hosts", "gateway/internal/member", "gateway/internal/seam"},
 		Never:  []string{"cluster/...", "gateway/forward", "gateway/internal/member"},
 		Why:    "one node and a cluster share this code; what differs is behind volume.Ownership",
 	},
 	{
 		From:   []string{"gateway/internal/..."},
-		Except: []string{"gateway/internal/admin/...", "gateway/internal/member"},
+		Except: []string{"gateway/internal/admin/...", "gateway/internal/member", "gateway/internal/seam"},
 		Never:  []string{"gateway/internal/volume", "gateway/internal/frontend"},
 		Why:    "the reconciler and the frontend stand above the other packages, and apart",
 	},
@@ -249,7 +258,7 @@ func verbImports(part string, allowed ...string) rule {
 
 // TestOnlyFleetCreatesPeerClients checks a rule that imports cannot express.
 func TestOnlyFleetCreatesPeerClients(t *testing.T) {
-	out, err := exec.Command("grep", "-rlE", "--include=*.go", "--exclude=*_test.go", "--exclude-dir=node_modules", `api\.(NewClientOver|ReasonRouteNotFound)|no such call`, "gateway").Output()
+	out, err := exec.Command("grep", "-rlE", "--include=*.go", "--exclude=*_test.go", "--exclude-dir=node_modules", "--exclude-dir=testsite", `api\.(NewClientOver|ReasonRouteNotFound)|no such call`, "gateway").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -264,7 +273,7 @@ func TestOnlyFleetCreatesPeerClients(t *testing.T) {
 const binary = module + "/cmd/isergate"
 
 // testSupport is what none of the packages that make up the binary may import.
-var testSupport = []string{"testing", "cache/internal/parttest", "internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
+var testSupport = []string{"testing", testsite, "cache/internal/parttest", "internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
 
 // linked returns the packages of the module that end up in the binary.
 func linked(pkgs []pkg) []pkg {
@@ -317,6 +326,9 @@ func matches(patterns []string, path string) bool {
 func violations(pkgs []pkg) []string {
 	var out []string
 	for _, p := range pkgs {
+		if matches([]string{testsite}, p.ImportPath) {
+			continue
+		}
 		for _, r := range rules {
 			if !matches(r.From, p.ImportPath) || matches(r.Except, p.ImportPath) {
 				continue
@@ -439,6 +451,8 @@ func TestImportRulesCatch(t *testing.T) {
 		{"gateway/internal/volume", "cluster/meta", true},
 		{"gateway/internal/volume", "gateway/internal/member", true},
 		{"gateway/internal/buckets", "gateway/internal/volume", true},
+		{"gateway/internal/buckets", "gateway/internal/seam", true},
+		{"cmd/isergate", testsite, true},
 		{"cmd/isergate", "gateway", false},
 		{"cmd/isergate", "cache", true},
 		{"cmd/isergate", "testing", true},

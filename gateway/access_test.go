@@ -1,52 +1,25 @@
-package gateway
+package gateway_test
 
 import (
-	"context"
 	"encoding/base64"
-	"encoding/json"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/internal/testtier"
 )
-
-func newAccessToken(t *testing.T, n *Node, role api.Role) string {
-	t.Helper()
-	token, err := socketClient(t, n).CreateAccessToken(t.Context(), api.CreateAccessToken{Name: string(role), Role: role})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return token.Secret
-}
-
-// callRemote sends a request to the handler of api.listen. A stream ends after its first event.
-func callRemote(n *Node, token, method, path string, body any) *httptest.ResponseRecorder {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	if strings.HasSuffix(path, "/stream") {
-		cancel()
-	}
-	text, _ := json.Marshal(body)
-	path = strings.NewReplacer("{name}", "v", "{target}", iqn, "{initiator}", initiator, "{lun}", "0").Replace(path)
-	w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, method, path, strings.NewReader(string(text)))
-	if token != "" {
-		r.Header.Set("Authorization", "Bearer "+token)
-	}
-	n.servers.remoteHandler().ServeHTTP(w, r)
-	return w
-}
 
 func TestEveryRouteChecksTheRole(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	t.Parallel()
-	n := startNode(t, testConfig(t))
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})
-	viewer, operator, revoked := newAccessToken(t, n, api.RoleViewer), newAccessToken(t, n, api.RoleOperator), newAccessToken(t, n, api.RoleAdmin)
+	n := StartNode(t, NodeConfig(t))
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: IQN})
+	viewer, operator, revoked := NewAccessToken(t, n, api.RoleViewer), NewAccessToken(t, n, api.RoleOperator), NewAccessToken(t, n, api.RoleAdmin)
 	if err := n.RevokeAccessToken(t.Context(), "admin"); err != nil {
 		t.Fatal(err)
 	}
@@ -55,30 +28,30 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 		getNodeConfig probeBucket getSupportBundle finalizeUpgrade rotateKeys reloadNodeKeys rewrapVolume snapshotStep uploadVolume
 		addMirror changeMirror removeMirror switchToMirror publishSite followSite promoteSite handOverSite stopStandby standbyStep
 		startPass applyDelta getSettings changeSettings getNodeSettings checkSettings`)
-	before := n.catalog.State()
+	before := n.Parts.Catalog.State()
 	for _, r := range append(api.Routes(), api.Route{Method: "GET", Path: "/metrics"}, api.Route{Method: "GET", Path: "/unknown"}) {
 		for _, token := range []string{"", "wrong", revoked, before.Tokens[0].Hash} {
-			if w := callRemote(n, token, r.Method, r.Path, nil); w.Code != 401 {
+			if w := CallRemote(n, token, r.Method, r.Path, nil); w.Code != 401 {
 				t.Errorf("%s %s with token %q: %d", r.Method, r.Path, token, w.Code)
 			}
 		}
-		if w := callRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || r.ID == "getImportDigests" || slices.Contains(adminOnly, r.ID)) {
+		if w := CallRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || r.ID == "getImportDigests" || slices.Contains(adminOnly, r.ID)) {
 			t.Errorf("%s %s as a viewer: %d", r.Method, r.Path, w.Code)
 		}
 	}
-	if n.catalog.State().Revision != before.Revision {
+	if n.Parts.Catalog.State().Revision != before.Revision {
 		t.Error("the catalogue has changed")
 	}
 	for _, r := range api.Routes() {
-		w := callRemote(n, operator, r.Method, r.Path, nil)
+		w := CallRemote(n, operator, r.Method, r.Path, nil)
 		if w.Code == 401 || w.Code == 500 || (w.Code == 403) != slices.Contains(adminOnly, r.ID) || strings.Contains(w.Body.String(), "route_not_found") {
 			t.Errorf("%s as an operator: %d %s", r.ID, w.Code, w.Body)
 		}
 	}
-	if w := callRemote(n, operator, "PATCH", "/v1/cluster/nodes/1", api.ChangeNode{State: "gone"}); w.Code != 403 {
+	if w := CallRemote(n, operator, "PATCH", "/v1/cluster/nodes/1", api.ChangeNode{State: "gone"}); w.Code != 403 {
 		t.Errorf("an operator removes a node: %d", w.Code)
 	}
-	if w := callRemote(n, operator, "POST", "/v1/targets/{target}/luns", api.MapLUN{Volume: "v@s", From: n.buckets.Main}); w.Code != 403 {
+	if w := CallRemote(n, operator, "POST", "/v1/targets/{target}/luns", api.MapLUN{Volume: "v@s", From: n.Parts.Buckets.Main}); w.Code != 403 {
 		t.Errorf("an operator opens a bucket for a drill: %d", w.Code)
 	}
 }
@@ -86,18 +59,18 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 func TestNoRouteRevealsASecret(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	t.Parallel()
-	var seen syncBuffer
-	n, err := tryNode(t, testConfig(t), &seen)
+	var seen SyncBuffer
+	n, err := TryNode(t, NodeConfig(t), &seen)
 	if err != nil {
 		t.Fatal(err)
 	}
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: iqn})
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: IQN})
 	const prefix = "do-not-tell-" // a multiple of three bytes, so its base64 is a prefix too
 	const url = "s3://id:" + prefix + "@bucket/p"
-	token := newAccessToken(t, n, api.RoleAdmin)
-	n.secure(tcpAPI{token: prefix + "file"})
+	token := NewAccessToken(t, n, api.RoleAdmin)
+	n.Secure(gateway.WithToken(prefix + "file"))
 	bodies := map[string]any{
-		"addACL":        api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte(prefix + "1"), MutualUser: "m", MutualSecret: []byte(prefix + "2")},
+		"addACL":        api.AddACL{Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte(prefix + "1"), MutualUser: "m", MutualSecret: []byte(prefix + "2")},
 		"rotateCHAP":    api.RotateCHAP{CHAPSecret: []byte(prefix + "3"), MutualSecret: []byte(prefix + "4")},
 		"exportConfig":  api.ExportConfig{Passphrase: []byte(prefix + "5")},
 		"importConfig":  api.ImportConfig{Export: api.Export{Version: 1}, Passphrase: []byte(prefix + "6")},
@@ -113,7 +86,7 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 		for _, r := range api.Routes() {
 			for _, token := range []string{token, prefix + "file", prefix + "wrong"} {
 				if r.Method == method {
-					_, _ = seen.Write(callRemote(n, token, method, r.Path, bodies[r.ID]).Body.Bytes())
+					_, _ = seen.Write(CallRemote(n, token, method, r.Path, bodies[r.ID]).Body.Bytes())
 				}
 			}
 		}
@@ -127,34 +100,34 @@ func TestNoRouteRevealsASecret(t *testing.T) {
 		}
 	}
 	for line := range strings.Lines(seen.String()) {
-		for _, secret := range []string{prefix, base64.StdEncoding.EncodeToString([]byte(prefix)), token, n.catalog.State().Tokens[0].Hash} {
+		for _, secret := range []string{prefix, base64.StdEncoding.EncodeToString([]byte(prefix)), token, n.Parts.Catalog.State().Tokens[0].Hash} {
 			if strings.Contains(line, secret) {
 				t.Errorf("%q appears in %.300s", secret, line)
 			}
 		}
 	}
-	if text, err := os.ReadFile(filepath.Join(n.cfg.DataDir, "catalog")); err != nil || strings.Contains(string(text), token) {
+	if text, err := os.ReadFile(filepath.Join(n.Parts.Cfg.DataDir, "catalog")); err != nil || strings.Contains(string(text), token) {
 		t.Errorf("the catalogue holds the token (%v)", err)
 	}
 }
 
 func TestTokensAndLabelsSurviveClusterInit(t *testing.T) {
 	t.Parallel()
-	c, own := testConfig(t), ownNet(t)
+	c, own := NodeConfig(t), OwnNet(t)
 	c.Cluster.Listen, c.Portals[0].Listen = own+".1:7400", own+".1:7401"
-	n := startNode(t, c)
-	token := newAccessToken(t, n, api.RoleAdmin)
-	wantCode(t, n.JoinCluster(t.Context(), api.JoinCluster{}), api.CodeConflict, "API tokens of its own")
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Labels: &api.Labels{"a": "b"}})
+	n := StartNode(t, c)
+	token := NewAccessToken(t, n, api.RoleAdmin)
+	WantCode(t, n.JoinCluster(t.Context(), api.JoinCluster{}), api.CodeConflict, "API tokens of its own")
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Labels: &api.Labels{"a": "b"}})
 	for _, change := range [][2]string{{"POST", "/v1/cluster/init"}, {"DELETE", "/v1/tokens/admin"}} {
-		if w := callRemote(n, token, change[0], change[1], nil); w.Code != 200 {
+		if w := CallRemote(n, token, change[0], change[1], nil); w.Code != 200 {
 			t.Fatalf("%s: %s", change, w.Body)
 		}
-		stopNode(t, n)
-		n = startNode(t, c)
-		until(t, "the node is ready", func() bool { return n.member.Ready() == nil })
+		StopNode(t, n)
+		n = StartNode(t, c)
+		Until(t, "the node is ready", func() bool { return n.Parts.Member.Ready() == nil })
 	}
-	if _, ok := n.servers.principal(token); ok {
+	if _, ok := n.Parts.Principal(token); ok {
 		t.Error("a restart brought back a revoked token")
 	}
 	if v, err := n.Volume(t.Context(), "v"); err != nil || v.Labels["a"] != "b" {
@@ -164,12 +137,12 @@ func TestTokensAndLabelsSurviveClusterInit(t *testing.T) {
 
 func TestAuditRecordsKnownQueryParameters(t *testing.T) {
 	t.Parallel()
-	n, err := tryNode(t, testConfig(t), new(syncBuffer))
+	n, err := TryNode(t, NodeConfig(t), new(SyncBuffer))
 	if err != nil {
 		t.Fatal(err)
 	}
 	const path = "/v1/targets/t/luns/1?volume=db"
-	callRemote(n, newAccessToken(t, n, api.RoleAdmin), "DELETE", path+"&token=secret", nil)
+	CallRemote(n, NewAccessToken(t, n, api.RoleAdmin), "DELETE", path+"&token=secret", nil)
 	if entries, err := n.Audit(t.Context()); len(entries) != 2 || entries[1].Path != path {
 		t.Errorf("got %+v, %v; want createToken, then %s", entries, err, path)
 	}
@@ -177,13 +150,13 @@ func TestAuditRecordsKnownQueryParameters(t *testing.T) {
 
 func TestAuditOmitsCredentialsOfARefusedDrill(t *testing.T) {
 	t.Parallel()
-	n, err := tryNode(t, testConfig(t), new(syncBuffer))
+	n, err := TryNode(t, NodeConfig(t), new(SyncBuffer))
 	if err != nil {
 		t.Fatal(err)
 	}
-	token := newAccessToken(t, n, api.RoleOperator)
+	token := NewAccessToken(t, n, api.RoleOperator)
 	for _, url := range []string{"s3://id:hid/den@bucket", "s3://bucket?secret_key=hidden"} {
-		callRemote(n, token, "POST", "/v1/targets/t/luns", api.MapLUN{Volume: "v@s", From: url})
+		CallRemote(n, token, "POST", "/v1/targets/t/luns", api.MapLUN{Volume: "v@s", From: url})
 		entries, err := n.Audit(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -198,20 +171,20 @@ func TestAuditOmitsCredentialsOfARefusedDrill(t *testing.T) {
 func TestAuditEntriesAreBounded(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	t.Parallel()
-	n := startNode(t, testConfig(t))
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-	token := newAccessToken(t, n, api.RoleOperator)
-	if w := callRemote(n, token, "DELETE", "/v1/volumes/%76", api.DeleteVolume{Purge: true}); w.Code != 200 {
+	n := StartNode(t, NodeConfig(t))
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+	token := NewAccessToken(t, n, api.RoleOperator)
+	if w := CallRemote(n, token, "DELETE", "/v1/volumes/%76", api.DeleteVolume{Purge: true}); w.Code != 200 {
 		t.Fatal(w.Body)
 	}
 	const long = 80
 	for range long {
-		callRemote(n, token, "POST", "/v1/volumes/"+strings.Repeat("n", 10000)+"/rollback", api.RollbackVolume{Snapshot: strings.Repeat("<", 10000)})
+		CallRemote(n, token, "POST", "/v1/volumes/"+strings.Repeat("n", 10000)+"/rollback", api.RollbackVolume{Snapshot: strings.Repeat("<", 10000)})
 	}
-	if info, err := os.Stat(filepath.Join(n.cfg.DataDir, "audit.log")); err != nil || info.Size() > long*2<<10 {
+	if info, err := os.Stat(filepath.Join(n.Parts.Cfg.DataDir, "audit.log")); err != nil || info.Size() > long*2<<10 {
 		t.Errorf("the entries are not bounded: %+v, %v", info, err)
 	}
-	callRemote(n, token, "DELETE", "/v1/volumes/v?idempotent=true", nil)
+	CallRemote(n, token, "DELETE", "/v1/volumes/v?idempotent=true", nil)
 	entries, err := n.Audit(t.Context())
 	purge := slices.IndexFunc(entries, func(e api.AuditEntry) bool {
 		return e.Path == "/v1/volumes/v" && e.Request == `{"purge":true}` && !e.AlreadyAbsent
@@ -223,15 +196,15 @@ func TestAuditEntriesAreBounded(t *testing.T) {
 
 func TestVolumeDataIsAudited(t *testing.T) {
 	t.Parallel()
-	n := startNode(t, testConfig(t))
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-	token := newAccessToken(t, n, api.RoleAdmin)
+	n := StartNode(t, NodeConfig(t))
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+	token := NewAccessToken(t, n, api.RoleAdmin)
 	for request, status := range map[string]int{
 		"GET /v1/volumes/v/image": 200, "HEAD /v1/volumes/v/image": 200, "GET /v1/volumes/v/chunk?offset=0": 200, "PUT /v1/volumes/v/chunk": 400,
 	} {
 		method, path, _ := strings.Cut(request, " ")
 		before, _ := n.Audit(t.Context())
-		w := callRemote(n, token, method, path, nil)
+		w := CallRemote(n, token, method, path, nil)
 		added := 1 + strings.Count(path, "/image") // a transfer also records its start
 		if after, err := n.Audit(t.Context()); w.Code != status || len(after) != len(before)+added || after[len(before)].Path != path {
 			t.Errorf("%s: status %d, new entries %+v, %v", request, w.Code, after[len(before):], err)

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"errors"
@@ -8,111 +8,93 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// spare creates an unmapped volume with snapshot s at site a, and returns its UUID.
-func (p *sitePair) spare(name string) string {
-	v, err := p.a.client().CreateVolume(p.t.Context(), api.CreateVolume{Name: name, SizeBytes: 1 << 20, Encrypt: p.a.options.keys != nil})
-	noError(p.t, err)
-	noError(p.t, errorOf(p.a.client().CreateSnapshot(p.t.Context(), name, api.CreateSnapshot{Name: "s"})))
-	return v.UUID
-}
-
-func (p *sitePair) upload(id string) {
-	noError(p.t, errorOf(p.a.client().WaitVolume(p.t.Context(), id, api.WaitVolume{Level: "object"})))
-}
-
-func (p *sitePair) wantPurged(id string, want bool) {
-	p.t.Helper()
-	_, err := volumelog.Inspect(p.t.Context(), p.bucket.raw(), uuid.MustParse(id), false)
-	if want && !errors.Is(err, volumelog.ErrPurged) || !want && err != nil {
-		p.t.Fatalf("volume %s: %v, want purged: %v", id, err, want)
-	}
-}
-
 // The site is lost when its volumes' logs have changes that its published configuration lacks.
 func TestPromotionTakesHoldsFromTheLog(t *testing.T) {
-	for _, o := range []siteOptions{sharedKey, {nodes: 3}, {level: 4}} {
-		runPair(t, o, func(t *testing.T, p *sitePair) {
-			ctx, a := t.Context(), p.a.client()
-			undeleted, protected, retained, unwanted := p.spare("u"), p.spare("p"), p.spare("r"), p.spare("x")
+	for _, o := range []SiteOptions{SharedKey, {Nodes: 3}, {Level: 4}} {
+		RunPair(t, o, func(t *testing.T, p *SitePair) {
+			ctx, a := t.Context(), p.A.Client()
+			undeleted, protected, retained, unwanted := p.Spare("u"), p.Spare("p"), p.Spare("r"), p.Spare("x")
 			all := []string{undeleted, protected, retained, unwanted}
 			for _, id := range all {
-				noError(t, a.DeleteVolume(ctx, id, purgeAfter(time.Minute)))
+				NoError(t, a.DeleteVolume(ctx, id, PurgeAfter(time.Minute)))
 			}
 			time.Sleep(10 * time.Second)
-			p.a.link(p.bucket).intercept(func(_ objectstore.Op, key string) error {
+			p.A.Link(p.Bucket).Intercept(func(_ objectstore.Op, key string) error {
 				if strings.HasPrefix(key, "site/") {
 					return objectstore.ErrDenied
 				}
 				return nil
 			})
-			noError(t, errorOf(a.UndeleteVolume(ctx, undeleted, api.UndeleteVolume{As: "back"})))
-			noError(t, errorOf(a.ProtectVolume(ctx, protected)))
-			noError(t, errorOf(a.ChangeSnapshot(ctx, retained, "s", api.ChangeSnapshot{Retain: new(true)})))
+			NoError(t, ErrorOf(a.UndeleteVolume(ctx, undeleted, api.UndeleteVolume{As: "back"})))
+			NoError(t, ErrorOf(a.ProtectVolume(ctx, protected)))
+			NoError(t, ErrorOf(a.ChangeSnapshot(ctx, retained, "s", api.ChangeSnapshot{Retain: new(true)})))
 			for _, id := range all {
-				p.upload(id)
+				p.Upload(id)
 			}
-			p.a.crash()
-			promoted := p.promote(p.b, api.PromoteSite{})
-			p.b.crash()
-			noError(t, p.b.start())
+			p.A.Crash()
+			promoted := p.Promote(p.B, api.PromoteSite{})
+			p.B.Crash()
+			NoError(t, p.B.Start())
 			time.Sleep(16 * time.Minute) // beyond the next countdown
 			for _, id := range all {
-				p.wantPurged(id, false)
+				p.WantPurged(id, false)
 			}
-			b, confirm := p.b.client(), api.AcknowledgeProblem{Volumes: []string{unwanted, "v"}}
-			wantCode(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm), api.CodeConflict, "nothing was acknowledged")
-			if confirm.Volumes = confirm.Volumes[:1]; o.level != 4 { // there only the operator knows of the holds
+			b, confirm := p.B.Client(), api.AcknowledgeProblem{Volumes: []string{unwanted, "v"}}
+			WantCode(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm), api.CodeConflict, "nothing was acknowledged")
+			if confirm.Volumes = confirm.Volumes[:1]; o.Level != 4 { // there only the operator knows of the holds
 				confirm.Volumes = nil
-				wantText(t, promoted.Warnings, "volume back had been undeleted")
+				WantText(t, promoted.Warnings, "volume back had been undeleted")
 				if v, err := b.Volume(ctx, "back"); v.LostWrites == nil {
 					t.Fatalf("its possible loss is not reported: %v", err)
 				}
 			}
-			noError(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm))
+			NoError(t, b.AcknowledgeProblem(ctx, "purge_suspended", confirm))
 			time.Sleep(30 * time.Second)
 			for _, id := range all {
-				p.wantPurged(id, id == unwanted)
+				p.WantPurged(id, id == unwanted)
 			}
-			p.wantProblem(p.b, api.ProblemPurgeSuspended, o.level == 4)
+			p.WantProblem(p.B, api.ProblemPurgeSuspended, o.Level == 4)
 		})
 	}
 }
 
 func TestRestoreBringsHolds(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
-		runPair(t, siteOptions{level: 4}, func(t *testing.T, p *sitePair) {
-			ctx, a, id := t.Context(), p.a.client(), p.spare("held")
-			noError(t, errorOf(a.ProtectVolume(ctx, id)))
-			noError(t, errorOf(a.ChangeSnapshot(ctx, id, "s", api.ChangeSnapshot{Retain: new(true), Set: map[string]string{"k": "v"}})))
-			noError(t, errorOf(a.FinalizeUpgrade(ctx))) // which stores the holds that exist
+		RunPair(t, SiteOptions{Level: 4}, func(t *testing.T, p *SitePair) {
+			ctx, a, id := t.Context(), p.A.Client(), p.Spare("held")
+			NoError(t, ErrorOf(a.ProtectVolume(ctx, id)))
+			NoError(t, ErrorOf(a.ChangeSnapshot(ctx, id, "s", api.ChangeSnapshot{Retain: new(true), Set: map[string]string{"k": "v"}})))
+			NoError(t, ErrorOf(a.FinalizeUpgrade(ctx))) // which stores the holds that exist
 			time.Sleep(5 * time.Second)
 			export, err := a.ExportConfig(ctx, api.ExportConfig{})
-			noError(t, err)
-			p.a.crash()
+			NoError(t, err)
+			p.A.Crash()
 
-			site := p.newSite("c", siteOptions{bucket: p.bucket, nodes: nodes})
-			c, purge := site.client(), api.DeleteVolume{Purge: true}
-			noError(t, errorOf(c.RestoreVolume(ctx, api.RestoreVolume{From: p.bucket.url, Volume: id, Force: true})))
-			wantCode(t, c.DeleteVolume(ctx, id, purge), api.CodeConflict, "protected")
-			noError(t, errorOf(c.UnprotectVolume(ctx, id)))
-			wantCode(t, c.DeleteVolume(ctx, id, purge), api.CodeConflict, "retained")
-			noError(t, errorOf(c.ImportConfig(ctx, api.ImportConfig{Export: export, SkipMissing: true})))
-			if infos := site.nodes[0].gateway().catalog.State().SnapshotInfos; len(infos) != 1 || !infos[0].Retain || infos[0].Labels["k"] != "v" {
+			site := p.NewSite("c", SiteOptions{Bucket: p.Bucket, Nodes: nodes})
+			c, purge := site.Client(), api.DeleteVolume{Purge: true}
+			NoError(t, ErrorOf(c.RestoreVolume(ctx, api.RestoreVolume{From: p.Bucket.URL, Volume: id, Force: true})))
+			WantCode(t, c.DeleteVolume(ctx, id, purge), api.CodeConflict, "protected")
+			NoError(t, ErrorOf(c.UnprotectVolume(ctx, id)))
+			WantCode(t, c.DeleteVolume(ctx, id, purge), api.CodeConflict, "retained")
+			NoError(t, ErrorOf(c.ImportConfig(ctx, api.ImportConfig{Export: export, SkipMissing: true})))
+			if infos := site.Nodes[0].Gateway().Parts.Catalog.State().SnapshotInfos; len(infos) != 1 || !infos[0].Retain || infos[0].Labels["k"] != "v" {
 				t.Fatalf("after the import: %+v", infos)
 			}
-			site.link(p.bucket).intercept(refuseUploads)
-			noError(t, errorOf(c.UnprotectVolume(ctx, id)))
-			noError(t, c.DeleteSnapshot(ctx, id, "s"))
-			time.AfterFunc(time.Second, site.link(p.bucket).heal) // for the fence
+			site.Link(p.Bucket).Intercept(refuseUploads)
+			NoError(t, ErrorOf(c.UnprotectVolume(ctx, id)))
+			NoError(t, c.DeleteSnapshot(ctx, id, "s"))
+			time.AfterFunc(time.Second, site.Link(p.Bucket).Heal) // for the fence
 			if err := c.DeleteVolume(ctx, id, purge); err != nil {
-				wantCode(t, err, api.CodeUnavailable, "keeps retrying")
+				WantCode(t, err, api.CodeUnavailable, "keeps retrying")
 			}
-			p.wantPurged(id, true)
+			p.WantPurged(id, true)
 		})
 	}
 }
@@ -127,54 +109,54 @@ func refuseUploads(op objectstore.Op, key string) error {
 }
 
 func TestPurgeWithoutAGatewayReadsHolds(t *testing.T) {
-	runPair(t, sharedKey, func(t *testing.T, p *sitePair) {
-		ctx, a, held, lifted := t.Context(), p.a.client(), p.spare("held"), p.spare("lifted")
-		noError(t, errorOf(a.ChangeSnapshot(ctx, held, "s", api.ChangeSnapshot{Retain: new(true)})))
-		noError(t, errorOf(a.ProtectVolume(ctx, lifted)))
-		p.upload(held)
-		p.upload(lifted)
-		if _, err := volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(lifted), false); !errors.Is(err, volumelog.ErrInUse) || !errors.Is(err, volumelog.ErrHeld) {
+	RunPair(t, SharedKey, func(t *testing.T, p *SitePair) {
+		ctx, a, held, lifted := t.Context(), p.A.Client(), p.Spare("held"), p.Spare("lifted")
+		NoError(t, ErrorOf(a.ChangeSnapshot(ctx, held, "s", api.ChangeSnapshot{Retain: new(true)})))
+		NoError(t, ErrorOf(a.ProtectVolume(ctx, lifted)))
+		p.Upload(held)
+		p.Upload(lifted)
+		if _, err := volumelog.PurgeDeleted(ctx, p.Bucket.Raw(), uuid.MustParse(lifted), false); !errors.Is(err, volumelog.ErrInUse) || !errors.Is(err, volumelog.ErrHeld) {
 			t.Fatalf("the refusal must name all that force would override: %v", err)
 		}
-		if table, err := volumelog.ReadSnapshotTable(ctx, p.bucket.raw(), uuid.MustParse(held), nil); strings.Join(holdsOf(table), " ") != "retained_snapshots" {
+		if table, err := volumelog.ReadSnapshotTable(ctx, p.Bucket.Raw(), uuid.MustParse(held), nil); strings.Join(gateway.HoldsOf(table), " ") != "retained_snapshots" {
 			t.Fatalf("%+v, %v", table, err)
 		}
-		noError(t, a.DeleteVolume(ctx, held, api.DeleteVolume{Lost: true}))
-		noError(t, errorOf(a.UnprotectVolume(ctx, lifted)))
-		noError(t, a.DeleteVolume(ctx, lifted, api.DeleteVolume{}))
-		noError(t, errorOf(volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(lifted), false)))
+		NoError(t, a.DeleteVolume(ctx, held, api.DeleteVolume{Lost: true}))
+		NoError(t, ErrorOf(a.UnprotectVolume(ctx, lifted)))
+		NoError(t, a.DeleteVolume(ctx, lifted, api.DeleteVolume{}))
+		NoError(t, ErrorOf(volumelog.PurgeDeleted(ctx, p.Bucket.Raw(), uuid.MustParse(lifted), false)))
 		for _, force := range []bool{false, true} {
-			if _, err := volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(held), force); errors.Is(err, volumelog.ErrHeld) == force {
+			if _, err := volumelog.PurgeDeleted(ctx, p.Bucket.Raw(), uuid.MustParse(held), force); errors.Is(err, volumelog.ErrHeld) == force {
 				t.Fatalf("force %v: %v", force, err)
 			}
-			p.wantPurged(held, force)
+			p.WantPurged(held, force)
 		}
 	})
 }
 
 func TestTimedPurgeNeedsItsDeletionInTheBucket(t *testing.T) {
-	runPair(t, siteOptions{}, func(t *testing.T, p *sitePair) {
-		id := p.spare("old")
-		p.upload(id)
-		p.a.link(p.bucket).intercept(refuseUploads)
-		noError(t, p.a.client().DeleteVolume(t.Context(), id, purgeAfter(time.Second)))
+	RunPair(t, SiteOptions{}, func(t *testing.T, p *SitePair) {
+		id := p.Spare("old")
+		p.Upload(id)
+		p.A.Link(p.Bucket).Intercept(refuseUploads)
+		NoError(t, p.A.Client().DeleteVolume(t.Context(), id, PurgeAfter(time.Second)))
 		time.Sleep(time.Minute)
-		p.wantPurged(id, false)
-		p.a.crash()
-		p.a.link(p.bucket).heal()
-		noError(t, p.a.start())
+		p.WantPurged(id, false)
+		p.A.Crash()
+		p.A.Link(p.Bucket).Heal()
+		NoError(t, p.A.Start())
 		time.Sleep(time.Minute)
-		p.wantPurged(id, true)
+		p.WantPurged(id, true)
 	})
 }
 
 func TestPurgedVolumeIsNotAdvisedToRestore(t *testing.T) {
-	runPair(t, siteOptions{}, func(t *testing.T, p *sitePair) {
-		ctx, id := t.Context(), p.spare("old")
-		p.upload(id)
-		noError(t, errorOf(volumelog.PurgeDeleted(ctx, p.bucket.raw(), uuid.MustParse(id), true)))
-		_, _ = p.a.client().WaitVolume(ctx, id, api.WaitVolume{Level: "object"}) // finds the purge
-		if v, err := p.a.client().Volume(ctx, id); !strings.Contains(v.Reason, "cannot restore it") {
+	RunPair(t, SiteOptions{}, func(t *testing.T, p *SitePair) {
+		ctx, id := t.Context(), p.Spare("old")
+		p.Upload(id)
+		NoError(t, ErrorOf(volumelog.PurgeDeleted(ctx, p.Bucket.Raw(), uuid.MustParse(id), true)))
+		_, _ = p.A.Client().WaitVolume(ctx, id, api.WaitVolume{Level: "object"}) // finds the purge
+		if v, err := p.A.Client().Volume(ctx, id); !strings.Contains(v.Reason, "cannot restore it") {
 			t.Errorf("%q, %v", v.Reason, err)
 		}
 	})

@@ -57,7 +57,7 @@ func (n *Node) schedule(log Output) {
 		n.diskTerm.Add(&n.copyingSettings, jobs.Job{Name: "site-settings", MaxRetry: filePoll, Run: n.storeSettings})
 		n.term.Add(nil, jobs.Job{Name: "cluster-snapshots", Period: filePoll, First: filePoll, Run: func(context.Context) error { return n.member.Raft.SnapshotError() }})
 	}
-	if !n.machine.sharesProcess {
+	if !n.machine.SharesProcess {
 		host.WatchFiles(n.term, &n.cfg, n.events)
 		n.term.Tick(time.Minute, func(context.Context) { host.CheckMemory(n.events, n.cfg.Memory) }) // a limit can change
 		host.WatchSpace(n.diskTerm, n.cfg.DataDir, vfs.OS().Free, n.events)

@@ -1,12 +1,10 @@
-package gateway
+package gateway_test
 
 import (
 	"cmp"
 	"maps"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -14,76 +12,14 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/buckettest"
 )
 
 // jobCases holds, for each job, a function that makes its real work fail and returns the cure.
-type jobCases map[jobs.Name]func(s *jobScene) (cure func())
-
-// jobScene is the world of one case. The job must fail at site, which start sets.
-type jobScene struct {
-	*simWorld
-	store objectstore.Bucket // of the site's bucket, if it is set before start
-	site  *worldSite
-	node  *simNode // the first
-	link  *simLink // to the site's bucket
-}
-
-// start installs a site with a master key, and without the scrub unless configure enables it.
-func (s *jobScene) start(nodes int, configure func(*config.Config)) *api.Client {
-	b := s.newBucket("first")
-	b.store = cmp.Or(s.store, b.store)
-	s.site = s.newSite("a", siteOptions{bucket: b, nodes: nodes, keys: []string{strings.Repeat("1", 64)}, configure: func(c *config.Config) {
-		if c.Scrub.Disabled = true; configure != nil {
-			configure(c)
-		}
-	}})
-	s.node, s.link = s.site.nodes[0], s.site.link(b)
-	return s.node.client
-}
-
-// upload fills the start of the volume "v", and waits for the bucket.
-func (s *jobScene) upload(d *simDisk, content byte) {
-	d.mustFill(content)
-	noError(s.t, errorOf(s.site.client().WaitVolume(s.t.Context(), "v", api.WaitVolume{Level: "object"})))
-}
-
-// deny refuses one kind of request for the keys that contain part.
-func (l *simLink) deny(op objectstore.Op, part string) (cure func()) {
-	l.intercept(func(asked objectstore.Op, key string) error {
-		return either(asked == op && strings.Contains(key, part), objectstore.ErrDenied, nil)
-	})
-	return l.heal
-}
-
-// obstruct puts a directory in the place of a file in the first node's data directory. That stops root too.
-func (s *jobScene) obstruct(name string) (cure func()) {
-	path := filepath.Join(s.node.cfg.DataDir, name)
-	noError(s.t, cmp.Or(os.RemoveAll(path), os.MkdirAll(filepath.Join(path, "obstacle"), 0o700)))
-	return func() { noError(s.t, os.RemoveAll(path)) }
-}
-
-// await waits until a job is failing and its problem is open, or until neither is true.
-func (s *jobScene) await(name jobs.Name, failing bool) {
-	s.t.Helper()
-	id := cmp.Or(jobs.Kinds[name].Problem, "job_failing:"+string(name))
-	for began, pause := time.Now(), time.Second; ; pause = min(2*pause, 30*time.Second) {
-		all, jobsErr := s.site.client().Jobs(s.t.Context())
-		health, err := s.site.client().Health(s.t.Context())
-		noError(s.t, cmp.Or(jobsErr, err))
-		named := those(all.Items, func(j api.Job) bool { return j.Name == string(name) })
-		listed := slices.ContainsFunc(named, func(j api.Job) bool { return j.Error != "" && (j.State == api.JobFailing || !failing) })
-		open := slices.ContainsFunc(health.Problems, func(p api.Problem) bool { return strings.HasPrefix(p.ID, id) })
-		if listed == failing && open == failing {
-			return
-		} else if time.Since(began) > 90*time.Minute {
-			s.t.Fatalf("want failing and %s open to be %t\njobs: %+v\nproblems: %+v\n%s", id, failing, named, health.Problems, s.logs())
-		}
-		time.Sleep(pause)
-	}
-}
+type jobCases map[jobs.Name]func(s *JobScene) (cure func())
 
 func TestEveryJobReportsItsFailure(t *testing.T) {
 	cases := jobCases{}
@@ -95,12 +31,12 @@ func TestEveryJobReportsItsFailure(t *testing.T) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(cases)) {
 		t.Run(string(name), func(t *testing.T) {
-			runWorld(t, 1, func(w *simWorld) {
-				s := &jobScene{simWorld: w}
+			RunWorld(t, 1, func(w *SimWorld) {
+				s := &JobScene{SimWorld: w}
 				cure := cases[name](s)
-				s.await(name, true)
+				s.Await(name, true)
 				cure()
-				s.await(name, false)
+				s.Await(name, false)
 			})
 		})
 	}
@@ -108,39 +44,39 @@ func TestEveryJobReportsItsFailure(t *testing.T) {
 
 // The site has every protection on, so that each kind of job meets the outage.
 func TestOutageOpensOneProblem(t *testing.T) {
-	for name, fault := range map[string]error{"unreachable": errSimOutage, "denied": objectstore.ErrDenied} {
+	for name, fault := range map[string]error{"unreachable": ErrSimOutage, "denied": objectstore.ErrDenied} {
 		t.Run(name, func(t *testing.T) {
-			runWorld(t, 1, func(w *simWorld) {
-				t, ctx, s := w.t, w.t.Context(), &jobScene{simWorld: w, store: buckettest.NewLocked(1)}
-				c := s.start(1, func(c *config.Config) {
+			RunWorld(t, 1, func(w *SimWorld) {
+				t, ctx, s := w.T, w.T.Context(), &JobScene{SimWorld: w, Store: buckettest.NewLocked(1)}
+				c := s.Start(1, func(c *config.Config) {
 					c.Scrub = config.Scrub{Interval: 5 * time.Minute}
 					c.GC.KeepTombstones, c.Cost.MonthlyBudget = 7*time.Minute, new(100.0)
 				})
-				d := worldDisk(s.node, api.CreateVolume{Encrypt: true, HistorySeconds: 120})
-				noError(t, errorOf(c.AddMirror(ctx, api.AddMirror{Name: "far", URL: w.newBucket("far").url})))
-				noError(t, errorOf(c.PublishSite(ctx, api.PublishSite{})))
-				s.upload(d, 'a')
-				s.upload(d, 'b')
-				s.link.intercept(func(objectstore.Op, string) error { return fault })
-				d.mustFill('c')
+				d := WorldDisk(s.Node, api.CreateVolume{Encrypt: true, HistorySeconds: 120})
+				NoError(t, ErrorOf(c.AddMirror(ctx, api.AddMirror{Name: "far", URL: w.NewBucket("far").URL})))
+				NoError(t, ErrorOf(c.PublishSite(ctx, api.PublishSite{})))
+				s.Upload(d, 'a')
+				s.Upload(d, 'b')
+				s.Link.Intercept(func(objectstore.Op, string) error { return fault })
+				d.MustFill('c')
 				seen, waited := map[api.ProblemCode]bool{}, map[string]bool{}
 				watch := func(d time.Duration) (open []api.Problem) {
 					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Second) {
 						health, err := c.Health(ctx)
 						all, jobsErr := c.Jobs(ctx)
-						noError(t, cmp.Or(err, jobsErr))
-						open = those(health.Problems, func(p api.Problem) bool { return p.Severity != api.SeverityNotice })
+						NoError(t, cmp.Or(err, jobsErr))
+						open = Those(health.Problems, func(p api.Problem) bool { return p.Severity != api.SeverityNotice })
 						for _, p := range open {
 							seen[p.Code] = true
 						}
-						for _, j := range those(all.Items, func(j api.Job) bool { return j.State == api.JobWaiting }) {
+						for _, j := range Those(all.Items, func(j api.Job) bool { return j.State == api.JobWaiting }) {
 							waited[j.Name] = true
 						}
 					}
 					return open
 				}
-				during := those(watch(8*time.Minute), func(p api.Problem) bool { return p.Code != api.ProblemStandbyBehind })
-				s.link.heal()
+				during := Those(watch(8*time.Minute), func(p api.Problem) bool { return p.Code != api.ProblemStandbyBehind })
+				s.Link.Heal()
 				after := watch(4 * time.Minute)
 				// The standby and the mirror really lack data, until they have caught up.
 				delete(seen, api.ProblemStandbyBehind)
@@ -154,21 +90,21 @@ func TestOutageOpensOneProblem(t *testing.T) {
 }
 
 func TestJobProblemOutlastsRestart(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
-		s := &jobScene{simWorld: w}
+	RunWorld(t, 1, func(w *SimWorld) {
+		s := &JobScene{SimWorld: w}
 		cure := nodeJobCases["meter"](s)
-		s.await("meter", true)
-		problemStays(w.t, s.node.gateway(), "job_failing:meter", 20*time.Second)
-		noError(w.t, cmp.Or(s.node.stop(), s.node.start()))
-		problemStays(w.t, s.node.gateway(), "job_failing:meter", 3*time.Minute)
+		s.Await("meter", true)
+		ProblemStays(w.T, s.Node.Gateway(), "job_failing:meter", 20*time.Second)
+		NoError(w.T, cmp.Or(s.Node.Stop(), s.Node.Start()))
+		ProblemStays(w.T, s.Node.Gateway(), "job_failing:meter", 3*time.Minute)
 		metrics := httptest.NewRecorder()
-		s.node.gateway().Metrics().ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		s.Node.Gateway().Metrics().ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		for _, want := range []string{`isergate_jobs_failing{name="meter"} 1`, `isergate_jobs_failing{name="charts"} 0`} {
 			if !strings.Contains(metrics.Body.String(), want) {
-				w.t.Errorf("the metrics lack %s", want)
+				w.T.Errorf("the metrics lack %s", want)
 			}
 		}
 		cure()
-		s.await("meter", false)
+		s.Await("meter", false)
 	})
 }

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"os"
@@ -6,62 +6,64 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 )
 
 func TestJoinWithAnotherBucket(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
+	InSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
 		mirror, moved := "file://"+t.TempDir(), "file://"+t.TempDir()
-		first, second := testConfig(t), testConfig(t)
+		first, second := NodeConfig(t), NodeConfig(t)
 		first.Bucket.URL, second.Bucket.URL = "file://"+first.DataDir+"/bucket", "file://"+t.TempDir()
-		n := startNode(t, first)
-		createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
-		noError(t, n.InitCluster(ctx))
-		stopNode(t, n)
-		n = startNode(t, first)
-		until(t, "the cluster serves", func() bool { return n.member.Ready() == nil })
+		n := StartNode(t, first)
+		CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
+		NoError(t, n.InitCluster(ctx))
+		StopNode(t, n)
+		n = StartNode(t, first)
+		Until(t, "the cluster serves", func() bool { return n.Parts.Member.Ready() == nil })
 		token, err := n.NewToken(ctx, api.NewToken{})
-		noError(t, err)
+		NoError(t, err)
 
-		other := startNode(t, second)
+		other := StartNode(t, second)
 		err = other.JoinCluster(ctx, api.JoinCluster{Token: token.Token})
-		if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), first.Bucket.URL) || len(n.member.Raft.Roster()) != 1 {
+		if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), first.Bucket.URL) || len(n.Parts.Member.Raft.Roster()) != 1 {
 			t.Fatalf("the join with another bucket: %v", err)
 		}
-		stopNode(t, other)
+		StopNode(t, other)
 
 		want := func(what string, admitted bool, b cluster.Bucket) {
 			t.Helper()
-			if err := n.checkJoiningBucket(n.member.Raft, b); (err == nil) != admitted {
+			if err := n.CheckJoiningBucket(n.Parts.Member.Raft, b); (err == nil) != admitted {
 				t.Errorf("%s: %v", what, err)
 			}
 		}
 		byDefault := cluster.Bucket{URL: "file:///data/bucket", Local: true}
 		want("default buckets on both nodes", true, byDefault)
 		_, err = n.AddMirror(ctx, api.AddMirror{Name: "m", URL: mirror})
-		noError(t, err)
+		NoError(t, err)
 		_, err = n.WaitMirror(ctx, "m", api.WaitMirror{})
-		noError(t, err)
+		NoError(t, err)
 		want("a mirror", false, cluster.Bucket{URL: mirror})
 		_, err = n.SwitchToMirror(ctx, "m", api.SwitchToMirror{})
-		noError(t, err)
+		NoError(t, err)
 		want("a mirror after the switch", true, cluster.Bucket{URL: mirror})
 		want("the bucket that it has replaced", true, cluster.Bucket{URL: first.Bucket.URL})
 		want("a forgotten bucket.url", false, byDefault)
 
-		_, err = (&BucketCopy{From: mirror, To: moved}).Run(ctx)
-		noError(t, err)
+		_, err = (&gateway.BucketCopy{From: mirror, To: moved}).Run(ctx)
+		NoError(t, err)
 		_, err = n.RepointBucket(ctx, api.RepointBucket{From: mirror, To: moved})
-		noError(t, err)
+		NoError(t, err)
 		second.Bucket.URL = moved
-		noError(t, startNode(t, second).JoinCluster(ctx, api.JoinCluster{Token: token.Token})) // the token is still good
+		NoError(t, StartNode(t, second).JoinCluster(ctx, api.JoinCluster{Token: token.Token})) // the token is still good
 	})
 }
 
 func TestMayBeSameBucket(t *testing.T) {
 	dir := t.TempDir()
-	noError(t, os.Symlink(dir, dir+"/link"))
+	NoError(t, os.Symlink(dir, dir+"/link"))
 	for urls, want := range map[[2]string]bool{
 		{"s3://bar/site1", "s3://bar/site1?endpoint=https://s3.example.com"}: true,
 		{"s3://bar/site1", "s3://bar/site3"}:                                 false,
@@ -70,7 +72,7 @@ func TestMayBeSameBucket(t *testing.T) {
 		{"file://" + dir, "file://" + dir + "/link"}:                         true,
 		{"file://" + dir, "file://" + dir + "/other"}:                        false,
 	} {
-		if mayBeSameBucket(urls[0], urls[1]) != want {
+		if gateway.MayBeSameBucket(urls[0], urls[1]) != want {
 			t.Errorf("%q: want %t", urls, want)
 		}
 	}

@@ -1,14 +1,9 @@
-package gateway
+package gateway_test
 
 import (
-	"os"
-	"runtime/debug"
 	"testing"
+
+	"github.com/isergate/isergate/gateway/internal/testsite"
 )
 
-func TestMain(m *testing.M) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(400) // simulated sites have small heaps and make much garbage
-	}
-	m.Run()
-}
+func TestMain(m *testing.M) { testsite.Main(m) }

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"context"
@@ -15,9 +15,11 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/cost"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
@@ -77,9 +79,9 @@ func (s *billingStore) List(ctx context.Context, prefix, after string, limit int
 // billedSite has encrypted volumes with history, a schedule, a mirror, the scrub and recovery checks,
 // all on a scale of minutes.
 type billedSite struct {
-	*worldSite
+	*WorldSite
 	t       *testing.T
-	buckets [2]*simBucket
+	buckets [2]*SimBucket
 	stores  [2]*billingStore
 	volumes []uuid.UUID
 	random  *mathrand.Rand
@@ -90,40 +92,40 @@ type billedSite struct {
 
 const billedBytes = 1 << 20
 
-func newBilledSite(w *simWorld, nodes int) *billedSite {
-	t, ctx := w.t, w.t.Context()
-	s := &billedSite{t: t, random: mathrand.New(mathrand.NewPCG(w.seed, 0))}
+func newBilledSite(w *SimWorld, nodes int) *billedSite {
+	t, ctx := w.T, w.T.Context()
+	s := &billedSite{t: t, random: mathrand.New(mathrand.NewPCG(w.Seed, 0))}
 	for i, name := range []string{"first", "far"} {
-		s.buckets[i], s.stores[i] = w.newBucket(name), &billingStore{Bucket: objectstore.NewMem()}
-		s.buckets[i].store = s.stores[i]
+		s.buckets[i], s.stores[i] = w.NewBucket(name), &billingStore{Bucket: objectstore.NewMem()}
+		s.buckets[i].Store = s.stores[i]
 	}
-	s.worldSite = w.newSite("a", siteOptions{bucket: s.buckets[0], nodes: nodes, keys: []string{strings.Repeat("1", 64)}, configure: func(c *config.Config) {
+	s.WorldSite = w.NewSite("a", SiteOptions{Bucket: s.buckets[0], Nodes: nodes, Keys: []string{strings.Repeat("1", 64)}, Configure: func(c *config.Config) {
 		c.Scrub = config.Scrub{Interval: time.Minute, ReadPeriod: 4 * time.Minute, RecoveryInterval: 2 * time.Minute}
 		c.GC.Grace, c.Cache.Object = 20*time.Second, units.MiB
 	}})
-	c := s.client()
-	noError(t, errorOf(c.AddMirror(ctx, api.AddMirror{Name: "far", URL: s.buckets[1].url, ChangeMirror: api.ChangeMirror{DeleteAfterSeconds: new(60.0)}})))
+	c := s.Client()
+	NoError(t, ErrorOf(c.AddMirror(ctx, api.AddMirror{Name: "far", URL: s.buckets[1].URL, ChangeMirror: api.ChangeMirror{DeleteAfterSeconds: new(60.0)}})))
 	for i := range 3 {
 		v, err := c.CreateVolume(ctx, api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: billedBytes, BlockSize: 4096, Encrypt: true})
-		noError(t, err)
+		NoError(t, err)
 		s.volumes = append(s.volumes, uuid.MustParse(v.UUID))
 	}
 	spec := api.ScheduleSpec{Name: "auto", Volumes: []string{"v0", "v1", "v2"}, EverySeconds: 60, Keep: 2}
-	noError(t, errorOf(c.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec})))
+	NoError(t, ErrorOf(c.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: spec})))
 	time.Sleep(2 * time.Second)
 	for _, id := range s.volumes {
-		noError(t, errorOf(c.ChangeVolume(ctx, id.String(), api.ChangeVolume{HistorySeconds: new(60.0)})))
+		NoError(t, ErrorOf(c.ChangeVolume(ctx, id.String(), api.ChangeVolume{HistorySeconds: new(60.0)})))
 		s.write(id, 0, billedBytes)
 	}
 	for i, id := range s.volumes { // or the cluster would spread them later
 		if nodes > 1 {
-			noError(t, c.MoveVolume(ctx, id.String(), api.MoveVolume{Node: s.nodes[i].name}))
+			NoError(t, c.MoveVolume(ctx, id.String(), api.MoveVolume{Node: s.Nodes[i].Name}))
 		}
 	}
 	time.Sleep(10 * time.Second)
 	s.work(30 * time.Second)
 	for _, id := range s.volumes { // the rates of all start again, without the filling
-		noError(t, errorOf(c.ChangeVolume(ctx, id.String(), api.ChangeVolume{RecoveryPointSeconds: new(4.0)})))
+		NoError(t, ErrorOf(c.ChangeVolume(ctx, id.String(), api.ChangeVolume{RecoveryPointSeconds: new(4.0)})))
 	}
 	s.work(15 * time.Second)
 	s.began, s.setUp = time.Now(), s.bills()
@@ -136,13 +138,13 @@ func (s *billedSite) bills() [2]bill {
 
 // owner returns the index of the node that serves a volume.
 func (s *billedSite) owner(id uuid.UUID) int {
-	return slices.IndexFunc(s.nodes, func(n *simNode) bool { return n.running() && n.gateway().volume(id).Copy.Assigned() })
+	return slices.IndexFunc(s.Nodes, func(n *SimNode) bool { return n.Running() && n.Gateway().VolumeByID(id).Copy.Assigned() })
 }
 
 func (s *billedSite) write(id uuid.UUID, block uint64, bytes int) {
 	data := make([]byte, bytes)
 	rand.Read(data)
-	writeBlocks(s.t, s.nodes[s.owner(id)].gateway().volume(id).Medium(), block, data)
+	WriteBlocks(s.t, s.Nodes[s.owner(id)].Gateway().VolumeByID(id).Medium(), block, data)
 }
 
 func (s *billedSite) work(d time.Duration) {
@@ -167,8 +169,8 @@ func (s *billedSite) once(work func()) {
 func (s *billedSite) estimate() (c api.Cost) {
 	s.once(func() {
 		var err error
-		c, err = s.client().Cost(s.t.Context())
-		noError(s.t, err)
+		c, err = s.Client().Cost(s.t.Context())
+		NoError(s.t, err)
 	})
 	return c
 }
@@ -180,13 +182,13 @@ func (s *billedSite) compare(what string, c api.Cost, percent float64, buckets .
 	var got, want, off [4]float64
 	for _, i := range buckets {
 		for _, x := range c.Jobs {
-			if x.Bucket == s.buckets[i].url {
+			if x.Bucket == s.buckets[i].URL {
 				got = [4]float64{got[0] + float64(x.PutRequests), got[1] + float64(x.GetRequests), got[2] + float64(x.EgressBytes), got[3] + float64(x.StoredBytes)}
 			}
 		}
 		now, once := s.bills()[i], s.setUp[i]
 		want = [4]float64{want[0] + (now.puts-once.puts)*months, want[1] + (now.gets-once.gets)*months, want[2] + (now.egress-once.egress)*months, want[3]}
-		noError(s.t, objectsOf(s.t.Context(), s.stores[i].Bucket, func(o objectstore.Info) { want[3] += float64(o.Size) }))
+		NoError(s.t, objectsOf(s.t.Context(), s.stores[i].Bucket, func(o objectstore.Info) { want[3] += float64(o.Size) }))
 	}
 	for i := range off {
 		off[i] = 100 * (got[i]/want[i] - 1)
@@ -245,16 +247,16 @@ func objectsOf(ctx context.Context, b objectstore.Bucket, each func(objectstore.
 }
 
 func TestCostMatchesTheStores(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
-		t, s := w.t, newBilledSite(w, 1)
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, s := w.T, newBilledSite(w, 1)
 		s.work(4 * time.Minute)
 		s.once(func() {
-			noError(t, errorOf(s.client().VerifyVolume(t.Context(), "v0")))
-			noError(t, s.stop())
-			noError(t, s.start())
-			noError(t, errorOf(s.client().WaitMirror(t.Context(), "far", api.WaitMirror{})))
+			NoError(t, ErrorOf(s.Client().VerifyVolume(t.Context(), "v0")))
+			NoError(t, s.Stop())
+			NoError(t, s.Start())
+			NoError(t, ErrorOf(s.Client().WaitMirror(t.Context(), "far", api.WaitMirror{})))
 			for _, id := range s.volumes { // the first survey after a start counts once
-				noError(t, errorOf(s.client().CollectVolume(t.Context(), id.String(), api.CollectVolume{DryRun: true})))
+				NoError(t, ErrorOf(s.Client().CollectVolume(t.Context(), id.String(), api.CollectVolume{DryRun: true})))
 			}
 		})
 		s.work(8 * time.Minute)
@@ -266,15 +268,15 @@ func TestCostMatchesTheStores(t *testing.T) {
 
 func TestCostMatchesTheStoresInCluster(t *testing.T) {
 	testtier.System.Only(t)
-	runWorld(t, 1, func(w *simWorld) {
-		t, s := w.t, newBilledSite(w, 3)
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, s := w.T, newBilledSite(w, 3)
 		ctx := t.Context()
-		at := slices.IndexFunc(s.nodes, func(n *simNode) bool { return !n.gateway().monitor.Coordinator() })
-		g := s.nodes[at].gateway()
-		in := cost.Input{Config: &g.cfg, State: new(g.catalog.State()), Home: s.buckets[0].url}
+		at := slices.IndexFunc(s.Nodes, func(n *SimNode) bool { return !n.Gateway().Parts.Monitor.Coordinator() })
+		g := s.Nodes[at].Gateway()
+		in := cost.Input{Config: g.Parts.Cfg, State: new(g.Parts.Catalog.State()), Home: s.buckets[0].URL}
 		start := map[uuid.UUID]api.VolumeStorage{}
 		for _, id := range s.volumes {
-			start[id] = g.volume(id).Storage()
+			start[id] = g.VolumeByID(id).Storage()
 		}
 		began := time.Now()
 		s.work(4 * time.Minute)
@@ -283,16 +285,16 @@ func TestCostMatchesTheStoresInCluster(t *testing.T) {
 
 		// A node of an older release reports the engine's counters of its volumes instead of a reading.
 		for _, id := range s.volumes {
-			v, before := g.volume(id), start[id]
+			v, before := g.VolumeByID(id), start[id]
 			x, now := v.BucketTraffic(in.State), v.Storage()
 			r, was := now.Requests, before.Requests
 			x.Requests = api.RequestCounts{Get: r.Get - was.Get, Put: r.Put - was.Put, Head: r.Head - was.Head, List: r.List - was.List}
 			x.Seconds, x.DownloadedBytes = time.Since(began).Seconds(), now.DownloadedBytes-before.DownloadedBytes
 			in.Older = append(in.Older, x)
 		}
-		for i, n := range s.nodes {
-			r, err := n.client.Meter(ctx)
-			noError(t, err)
+		for i, n := range s.Nodes {
+			r, err := n.Client.Meter(ctx)
+			NoError(t, err)
 			if r.Listing != nil {
 				in.Listing = r.Listing
 			}
@@ -302,10 +304,10 @@ func TestCostMatchesTheStoresInCluster(t *testing.T) {
 		}
 		s.compare("older node", cost.Estimate(in).Cost, 10, 0, 1)
 
-		for _, n := range s.nodes { // as each does every ten minutes
-			s.once(func() { noError(t, errorOf(n.client.Cost(ctx))) })
+		for _, n := range s.Nodes { // as each does every ten minutes
+			s.once(func() { NoError(t, ErrorOf(n.Client.Cost(ctx))) })
 		}
-		s.nodes[at].crash()
+		s.Nodes[at].Crash()
 		time.Sleep(15 * time.Second)
 		s.work(2 * time.Minute)
 		s.compareEach("after a failover", 10)
@@ -313,20 +315,20 @@ func TestCostMatchesTheStoresInCluster(t *testing.T) {
 }
 
 func TestBudget(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
-		t, s := w.t, newBilledSite(w, 3)
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, s := w.T, newBilledSite(w, 3)
 		setBudget := func(amount float64) {
-			for _, n := range s.nodes {
-				n.cfg.Cost.MonthlyBudget, n.cfg.Cost.Mirrors = &amount, &map[string]config.MirrorPrices{"far": {StoragePerGiB: new(1000.0)}}
-				noError(t, n.reload())
+			for _, n := range s.Nodes {
+				n.Cfg.Cost.MonthlyBudget, n.Cfg.Cost.Mirrors = &amount, &map[string]config.MirrorPrices{"far": {StoragePerGiB: new(1000.0)}}
+				NoError(t, n.Reload())
 			}
 			time.Sleep(25 * time.Second)
 		}
 		want := func(when string, open bool) {
 			t.Helper()
-			for _, n := range s.nodes {
-				if p := problemOf(t, n.gateway(), api.ProblemOverBudget); (p != nil) != open || open && (p.ID != "over_budget" || !strings.Contains(p.Summary, "storage in mirror far")) {
-					t.Fatalf("%s, node %s reports %+v", when, n.name, p)
+			for _, n := range s.Nodes {
+				if p := ProblemOf(t, n.Gateway(), api.ProblemOverBudget); (p != nil) != open || open && (p.ID != "over_budget" || !strings.Contains(p.Summary, "storage in mirror far")) {
+					t.Fatalf("%s, node %s reports %+v", when, n.Name, p)
 				}
 			}
 		}
@@ -338,8 +340,8 @@ func TestBudget(t *testing.T) {
 		want("after a brief observation", false)
 		setBudget(1)
 		want("over the budget", true)
-		noError(t, s.stop())
-		noError(t, s.start())
+		NoError(t, s.Stop())
+		NoError(t, s.Start())
 		for range 8 {
 			want("after a restart", true)
 			time.Sleep(3 * time.Second)
@@ -350,46 +352,46 @@ func TestBudget(t *testing.T) {
 }
 
 func TestMeterFileMayFail(t *testing.T) {
-	simulated(t, func(t *testing.T) {
-		s := newSimSite(t, objectstore.NewMem())
+	Simulated(t, func(t *testing.T) {
+		s := NewSimSite(t, objectstore.NewMem())
 		puts := func() (n int64) {
 			r, err := s.Meter(t.Context())
-			noError(t, err)
+			NoError(t, err)
 			for _, x := range r.Totals {
 				n += x.Put
 			}
 			return n
 		}
-		createVolume(t, s.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096})
-		noError(t, os.MkdirAll(s.meterPath()+".new/full", 0o700)) // saving fails, as on a full disk
+		CreateVolume(t, s.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096})
+		NoError(t, os.MkdirAll(s.MeterPath()+".new/full", 0o700)) // saving fails, as on a full disk
 		for range 50 {
-			s.write("v", 'a')
+			s.Write("v", 'a')
 			time.Sleep(time.Second)
 		}
-		time.Sleep(meterSaveEvery)
-		noError(t, os.RemoveAll(s.meterPath()+".new"))
-		time.Sleep(meterSaveEvery)
-		s.node.crash()
-		s.restart()
-		if n := puts(); n < 50 || !strings.Contains(worldOf(t).logs(), "job=meter err=") {
+		time.Sleep(gateway.MeterSaveEvery)
+		NoError(t, os.RemoveAll(s.MeterPath()+".new"))
+		time.Sleep(gateway.MeterSaveEvery)
+		s.Machine.Crash()
+		s.Restart()
+		if n := puts(); n < 50 || !strings.Contains(WorldOf(t).Logs(), "job=meter err=") {
 			t.Errorf("%d PUTs after a failed save and a crash", n)
 		}
-		noError(t, s.node.stop())
-		noError(t, os.Truncate(s.meterPath(), 40))
-		s.restart()
+		NoError(t, s.Machine.Stop())
+		NoError(t, os.Truncate(s.MeterPath(), 40))
+		s.Restart()
 		events, err := s.Events(t.Context(), "")
 		if !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == "meter_reset" }) || puts() >= 50 {
 			t.Errorf("after damage: %d PUTs, %+v, %v", puts(), events, err)
 		}
-		s.holds("v", 'a')
+		s.Holds("v", 'a')
 	})
 }
 
 func TestOpenDashboardListsRarely(t *testing.T) {
-	simulated(t, func(t *testing.T) {
-		s := newSimSite(t, objectstore.NewMem())
+	Simulated(t, func(t *testing.T) {
+		s := NewSimSite(t, objectstore.NewMem())
 		for range 240 {
-			noError(t, errorOf(s.Cost(t.Context())))
+			NoError(t, ErrorOf(s.Cost(t.Context())))
 			time.Sleep(30 * time.Second)
 		}
 		c, err := s.Cost(t.Context())
@@ -401,15 +403,15 @@ func TestOpenDashboardListsRarely(t *testing.T) {
 }
 
 func TestPurgeIsNotExtrapolated(t *testing.T) {
-	simulated(t, func(t *testing.T) {
-		ctx, s := t.Context(), newSimSite(t, objectstore.NewMem())
-		createVolume(t, s.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096})
-		s.write("v", 'a')
+	Simulated(t, func(t *testing.T) {
+		ctx, s := t.Context(), NewSimSite(t, objectstore.NewMem())
+		CreateVolume(t, s.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096})
+		s.Write("v", 'a')
 		time.Sleep(30 * time.Second)
-		noError(t, s.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
+		NoError(t, s.DeleteVolume(ctx, "v", api.DeleteVolume{Purge: true}))
 		time.Sleep(10 * time.Second)
 		r, err := s.Meter(ctx)
-		noError(t, err)
+		NoError(t, err)
 		deletions := map[bool]int64{}
 		for _, u := range r.Recent {
 			if u.Volume != "" {
@@ -426,11 +428,11 @@ func TestPurgeIsNotExtrapolated(t *testing.T) {
 }
 
 // recurring returns the recurring requests of all running nodes, by job.
-func recurring(t *testing.T, s *worldSite) map[string]int64 {
+func recurring(t *testing.T, s *WorldSite) map[string]int64 {
 	byJob := map[string]int64{}
-	for _, n := range s.nodes {
-		r, err := n.client.Meter(t.Context())
-		noError(t, err)
+	for _, n := range s.Nodes {
+		r, err := n.Client.Meter(t.Context())
+		NoError(t, err)
 		for _, u := range r.Recent {
 			if !u.Once && u.Volume != "" {
 				byJob[u.Job] += u.Get + u.Head + u.Put + u.List
@@ -442,17 +444,17 @@ func recurring(t *testing.T, s *worldSite) map[string]int64 {
 
 func TestSetUpAndFailoverAreNotExtrapolated(t *testing.T) {
 	testtier.System.Only(t)
-	runWorld(t, 1, func(w *simWorld) {
+	RunWorld(t, 1, func(w *SimWorld) {
 		const volumes = 12
-		t, ctx := w.t, w.t.Context()
+		t, ctx := w.T, w.T.Context()
 		rareScrubs := func(c *config.Config) { c.Scrub.Interval = 36500 * 24 * time.Hour } // they do recur, at a time that the UUID decides
-		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3, keys: []string{strings.Repeat("1", 64)}, configure: rareScrubs})}
+		s := &billedSite{t: t, WorldSite: w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Keys: []string{strings.Repeat("1", 64)}, Configure: rareScrubs})}
 		step := func(what string, work func()) {
 			t.Helper()
-			before := recurring(t, s.worldSite)
+			before := recurring(t, s.WorldSite)
 			work()
 			time.Sleep(100 * time.Second)
-			after := recurring(t, s.worldSite)
+			after := recurring(t, s.WorldSite)
 			// An idle mirror is still audited, and one upload request of each takeover has no mark.
 			allowed := map[string]int64{"mirror": 2 * volumes, "upload": volumes}
 			for job, n := range after {
@@ -463,50 +465,50 @@ func TestSetUpAndFailoverAreNotExtrapolated(t *testing.T) {
 		}
 		step("creation", func() {
 			for i := range volumes {
-				noError(t, errorOf(s.client().CreateVolume(ctx, api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: billedBytes, BlockSize: 4096, Encrypt: true})))
+				NoError(t, ErrorOf(s.Client().CreateVolume(ctx, api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: billedBytes, BlockSize: 4096, Encrypt: true})))
 			}
 		})
 		step("first copy", func() {
-			noError(t, errorOf(s.client().AddMirror(ctx, api.AddMirror{Name: "far", URL: w.newBucket("far").url})))
+			NoError(t, ErrorOf(s.Client().AddMirror(ctx, api.AddMirror{Name: "far", URL: w.NewBucket("far").URL})))
 			time.Sleep(20 * time.Second)
-			noError(t, errorOf(s.client().WaitMirror(ctx, "far", api.WaitMirror{Verify: true})))
+			NoError(t, ErrorOf(s.Client().WaitMirror(ctx, "far", api.WaitMirror{Verify: true})))
 		})
 		step("failover", func() {
-			s.nodes[0].crash()
+			s.Nodes[0].Crash()
 			time.Sleep(20 * time.Second)
-			noError(t, s.nodes[0].start())
+			NoError(t, s.Nodes[0].Start())
 		})
 	})
 }
 
 func TestCommandsAreNotExtrapolated(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
+	RunWorld(t, 1, func(w *SimWorld) {
 		const writes = 40
-		t, ctx := w.t, w.t.Context()
-		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 1})}
-		c := s.client()
+		t, ctx := w.T, w.T.Context()
+		s := &billedSite{t: t, WorldSite: w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 1})}
+		c := s.Client()
 		v, err := c.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: billedBytes, BlockSize: 4096})
-		noError(t, err)
-		noError(t, errorOf(c.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
+		NoError(t, err)
+		NoError(t, ErrorOf(c.ChangeVolume(ctx, "v", api.ChangeVolume{HistorySeconds: new(86400.0)})))
 		for i := range uint64(writes) {
 			time.Sleep(6 * time.Second)
 			s.write(uuid.MustParse(v.UUID), i, 4096)
 		}
 		at := time.Now().Add(-time.Second)
 		time.Sleep(5 * time.Minute)
-		before := recurring(t, s.worldSite)
-		noError(t, errorOf(c.CloneVolume(ctx, "v", api.CloneVolume{Name: "past", At: &at})))
+		before := recurring(t, s.WorldSite)
+		NoError(t, ErrorOf(c.CloneVolume(ctx, "v", api.CloneVolume{Name: "past", At: &at})))
 		time.Sleep(20 * time.Second)
-		noError(t, errorOf(c.FlattenVolume(ctx, "past")))
-		noError(t, errorOf(c.RollbackVolume(ctx, "v", api.RollbackVolume{At: &at})))
-		after := recurring(t, s.worldSite)
+		NoError(t, ErrorOf(c.FlattenVolume(ctx, "past")))
+		NoError(t, ErrorOf(c.RollbackVolume(ctx, "v", api.RollbackVolume{At: &at})))
+		after := recurring(t, s.WorldSite)
 		for job, n := range after {
 			if job != "collect" && n-before[job] > writes/4 {
 				t.Errorf("%d requests of job %s count as recurring", n-before[job], job)
 			}
 		}
 		estimate, err := c.Cost(ctx)
-		noError(t, err)
+		NoError(t, err)
 		gets := map[string]int64{}
 		for _, x := range estimate.Jobs {
 			gets[x.Job] = x.Metered.Get
@@ -520,41 +522,41 @@ func TestCommandsAreNotExtrapolated(t *testing.T) {
 // A host reads at random from more data than the cache and the journal hold, and less than four caches.
 func TestEveryNodeSizesTheReadCache(t *testing.T) {
 	testtier.Long.Only(t)
-	runWorld(t, 1, func(w *simWorld) {
+	RunWorld(t, 1, func(w *SimWorld) {
 		const volumeBytes, pieceBlocks = 240 << 20, 16
-		t, ctx := w.t, w.t.Context()
-		s := &billedSite{t: t, worldSite: w.newSite("a", siteOptions{bucket: w.newBucket("first"), nodes: 3})}
-		v, err := s.client().CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: volumeBytes, BlockSize: 4096})
-		noError(t, err)
+		t, ctx := w.T, w.T.Context()
+		s := &billedSite{t: t, WorldSite: w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3})}
+		v, err := s.Client().CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: volumeBytes, BlockSize: 4096})
+		NoError(t, err)
 		time.Sleep(2 * time.Second)
-		id, random := uuid.MustParse(v.UUID), mathrand.New(mathrand.NewPCG(w.seed, 0))
+		id, random := uuid.MustParse(v.UUID), mathrand.New(mathrand.NewPCG(w.Seed, 0))
 		for block := uint64(0); block < volumeBytes/4096; block += 256 {
 			s.write(id, block, 1<<20)
 		}
 		time.Sleep(30 * time.Second)
-		owner := s.nodes[s.owner(id)]
+		owner := s.Nodes[s.owner(id)]
 		for range 1000 {
-			readBlocks(t, owner.gateway().volume(id).Medium(), random.Uint64N(volumeBytes/4096/pieceBlocks)*pieceBlocks, pieceBlocks)
+			ReadBlocks(t, owner.Gateway().VolumeByID(id).Medium(), random.Uint64N(volumeBytes/4096/pieceBlocks)*pieceBlocks, pieceBlocks)
 		}
 		time.Sleep(70 * time.Second)
 		for _, when := range []string{"with all nodes", "with the owner down"} {
-			for _, n := range s.nodes {
-				if !n.running() {
+			for _, n := range s.Nodes {
+				if !n.Running() {
 					continue
 				}
-				c, err := n.client.Cost(ctx)
-				noError(t, err)
+				c, err := n.Client.Cost(ctx)
+				NoError(t, err)
 				r := c.ReadCache
 				if r.RecommendedFactor != 4 || r.ReadBytes != 1000*pieceBlocks*4096 || !strings.Contains(r.Text, "to 256MiB on each node") {
-					t.Fatalf("%s, on %s: %+v", when, n.name, r)
+					t.Fatalf("%s, on %s: %+v", when, n.Name, r)
 				}
 				read := c.Jobs[slices.IndexFunc(c.Jobs, func(x api.JobCost) bool { return x.Job == "read" })]
 				if math.Abs(r.Sizes[0].Total-read.Total) > 0.01 || r.Sizes[2].Total >= read.Total/2 {
-					t.Errorf("%s, on %s: %+v, but the job is %+v", when, n.name, r.Sizes, read)
+					t.Errorf("%s, on %s: %+v, but the job is %+v", when, n.Name, r.Sizes, read)
 				}
 			}
-			if owner.running() {
-				owner.crash()
+			if owner.Running() {
+				owner.Crash()
 				time.Sleep(20 * time.Second)
 			}
 		}

@@ -37,6 +37,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/repoint"
 	"github.com/isergate/isergate/gateway/internal/scrape"
+	"github.com/isergate/isergate/gateway/internal/seam"
 	"github.com/isergate/isergate/gateway/internal/sitesettings"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/jobs"
@@ -89,7 +90,7 @@ type Node struct {
 	log     *slog.Logger
 	started time.Time
 	clock   *siteclock.Clock
-	machine machine
+	machine seam.Machine
 
 	lock     *host.DirLock
 	disks    disks.Locks
@@ -142,9 +143,9 @@ var _ api.Service = (*Node)(nil)
 
 // Start brings a node up: when it returns, initiators and the API are served. ctx bounds the
 // start only. On an error nothing is left running.
-func Start(ctx context.Context, o Options) (*Node, error) { return startOn(ctx, machine{}, o) }
+func Start(ctx context.Context, o Options) (*Node, error) { return startOn(ctx, seam.Machine{}, o) }
 
-func startOn(ctx context.Context, m machine, o Options) (_ *Node, err error) {
+func startOn(ctx context.Context, m seam.Machine, o Options) (_ *Node, err error) {
 	site, err := sitesettings.Stored(&o.Config)
 	if err != nil {
 		return nil, err
@@ -266,7 +267,7 @@ func (n *Node) openDataDir(site catalog.Settings) (err error) {
 	n.buckets, err = buckets.New(n.cfg.Bucket, n.cfg.DataDir, func() catalog.Store { return n.catalog }, metrics, n.events, n.log)
 	if err == nil {
 		n.buckets.Meter, n.buckets.Clock, n.buckets.Keys = n.openMeter(), n.clock, n.settings
-		n.buckets.OpenWith(n.machine.openBucket)
+		n.buckets.OpenWith(n.machine.OpenBucket)
 		n.newMirrors()
 	}
 	return err

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"bytes"
@@ -7,99 +7,44 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/google/uuid"
-
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/host"
-	"github.com/isergate/isergate/gateway/internal/volume"
-	"github.com/isergate/isergate/internal/sitetest"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
-
-const (
-	iqn       = "iqn.2026-11.com.example:t"
-	initiator = "iqn.2026-11.com.example:i"
-)
-
-func tryNode(t testing.TB, c config.Config, log io.Writer) (*Node, error) {
-	start := func(ctx context.Context, o Options) (*Node, error) { return startOn(ctx, machineFor(c), o) }
-	return sitetest.Start(t, start, Options{Config: c, Version: "test", Logger: slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
-}
-
-func startNode(t testing.TB, c config.Config) *Node {
-	t.Helper()
-	n, err := tryNode(t, c, io.Discard)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
-}
-
-func stopNode(t testing.TB, n *Node) {
-	t.Helper()
-	if err := n.Stop(context.Background()); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func createVolume(t *testing.T, n *Node, r api.CreateVolume) *volume.Volume {
-	t.Helper()
-	noError(t, errorOf(n.CreateVolume(t.Context(), r)))
-	state := n.catalog.State()
-	return n.volume(state.Volume(r.Name).ID)
-}
-
-func (n *Node) volume(id uuid.UUID) *volume.Volume { return n.volumes.Load().Get(id) }
-
-// awaitDeletions waits until no volume is marked for deletion.
-func awaitDeletions(t *testing.T, n *Node) {
-	t.Helper()
-	until(t, "deletions end", func() bool {
-		return !slices.ContainsFunc(n.catalog.State().Volumes, func(v catalog.Volume) bool { return v.Deleting != nil })
-	})
-}
-
-func wantCode(t *testing.T, err error, code api.Code, text string) {
-	t.Helper()
-	if err == nil || api.CodeOf(err) != code || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v (%s), want %s with %q", err, api.CodeOf(err), code, text)
-	}
-}
 
 func pointer[T any](v T) *T { return &v }
 
 // What an administrator does to a volume, through the socket, and that all of it is there after a restart.
 func TestVolumeLifeThroughTheAPI(t *testing.T) {
-	cfg := testConfig(t)
-	n := startNode(t, cfg)
+	cfg := NodeConfig(t)
+	n := StartNode(t, cfg)
 	c, err := api.NewClient("unix:"+cfg.API.Socket, api.ClientOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 	ctx := t.Context()
-	v, err := c.CreateVolume(ctx, api.CreateVolume{Name: "db01", SizeBytes: 1 << 30, Ack: "object", OnUnmet: "error", DirtyBudgetBytes: 32 << 20, Target: iqn, LUN: pointer(7)})
+	v, err := c.CreateVolume(ctx, api.CreateVolume{Name: "db01", SizeBytes: 1 << 30, Ack: "object", OnUnmet: "error", DirtyBudgetBytes: 32 << 20, Target: IQN, LUN: pointer(7)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if v.Policy != (api.Policy{Ack: "object", Flush: "object", OnUnmet: "error"}) || v.State != "available" || !v.ContractMet || v.Epoch != 1 || v.Generation != 1 ||
-		v.DirtyBudgetBytes != 32<<20 || len(v.Mappings) != 1 || v.Mappings[0] != (api.Mapping{Target: iqn, LUN: 7}) || !strings.Contains(v.Contract, "object store") {
+		v.DirtyBudgetBytes != 32<<20 || len(v.Mappings) != 1 || v.Mappings[0] != (api.Mapping{Target: IQN, LUN: 7}) || !strings.Contains(v.Contract, "object store") {
 		t.Fatalf("%+v", v)
 	}
 	if v, err = c.ChangeVolume(ctx, "db01", api.ChangeVolume{SizeBytes: pointer(int64(2 << 30)), Ack: pointer("local")}); err != nil || v.SizeBytes != 2<<30 || v.Policy.Ack != "local" || v.Policy.Flush != "object" {
@@ -108,9 +53,9 @@ func TestVolumeLifeThroughTheAPI(t *testing.T) {
 	if v, err = c.WaitVolume(ctx, v.UUID, api.WaitVolume{Level: "object"}); err != nil || v.Watermarks.Object.LSN < v.Watermarks.Acked.LSN {
 		t.Fatalf("%+v, %v", v, err)
 	}
-	stopNode(t, n)
+	StopNode(t, n)
 
-	startNode(t, cfg)
+	StartNode(t, cfg)
 	again, err := c.Volume(ctx, "db01")
 	if err != nil {
 		t.Fatal(err)
@@ -125,13 +70,13 @@ func TestVolumeLifeThroughTheAPI(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	n := startNode(t, testConfig(t))
+	n := StartNode(t, NodeConfig(t))
 	ctx := t.Context()
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Target: iqn})
-	createVolume(t, n, api.CreateVolume{Name: "w", SizeBytes: 8 << 20})
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, Target: IQN})
+	CreateVolume(t, n, api.CreateVolume{Name: "w", SizeBytes: 8 << 20})
 	create := func(r api.CreateVolume) error { _, err := n.CreateVolume(ctx, r); return err }
 	change := func(r api.ChangeVolume) error { _, err := n.ChangeVolume(ctx, "v", r); return err }
-	lun := func(r api.MapLUN) error { _, err := n.MapLUN(ctx, iqn, r); return err }
+	lun := func(r api.MapLUN) error { _, err := n.MapLUN(ctx, IQN, r); return err }
 	for _, q := range []struct {
 		err  error
 		code api.Code
@@ -148,23 +93,23 @@ func TestRefusals(t *testing.T) {
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, DirtyBudgetBytes: 1 << 40}), api.CodeInvalid, "dirty budget"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, LUN: pointer(1)}), api.CodeInvalid, "--target"},
 		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: "nonsense"}), api.CodeInvalid, "iSCSI name"},
-		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: iqn, LUN: pointer(0)}), api.CodeConflict, "is in use"},
+		{create(api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Target: IQN, LUN: pointer(0)}), api.CodeConflict, "is in use"},
 		{change(api.ChangeVolume{SizeBytes: pointer(int64(4 << 20))}), api.CodeInvalid, "cannot shrink"},
 		{change(api.ChangeVolume{Flush: pointer("memory")}), api.CodeInvalid, "weaker"},
 		{change(api.ChangeVolume{Ack: pointer("quorum")}), api.CodeInvalid, "needs a cluster"},
 		{lun(api.MapLUN{Volume: "v"}), api.CodeConflict, "already"},
 		{lun(api.MapLUN{Volume: "none"}), api.CodeNotFound, "no volume"},
 		{lun(api.MapLUN{Volume: "w", LUN: pointer(256)}), api.CodeInvalid, "outside"},
-		{n.UnmapLUN(ctx, iqn, 9), api.CodeNotFound, "no LUN 9"},
-		{n.DeleteVolume(ctx, "v", api.DeleteVolume{}), api.CodeConflict, "lun unmap " + iqn + " 0"},
+		{n.UnmapLUN(ctx, IQN, 9), api.CodeNotFound, "no LUN 9"},
+		{n.DeleteVolume(ctx, "v", api.DeleteVolume{}), api.CodeConflict, "lun unmap " + IQN + " 0"},
 		{n.DeleteVolume(ctx, "none", api.DeleteVolume{}), api.CodeNotFound, "no volume"},
 		{n.DeleteTarget(ctx, "iqn.2026-11.com.example:none"), api.CodeNotFound, "no target"},
-		{n.RemoveACL(ctx, iqn, initiator), api.CodeNotFound, "no ACL entry"},
+		{n.RemoveACL(ctx, IQN, Initiator), api.CodeNotFound, "no ACL entry"},
 	} {
-		wantCode(t, q.err, q.code, q.text)
+		WantCode(t, q.err, q.code, q.text)
 	}
 	_, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "quorum"})
-	wantCode(t, err, api.CodeInvalid, "cluster")
+	WantCode(t, err, api.CodeInvalid, "cluster")
 	if volumes, _ := n.Volumes(ctx); len(volumes) != 2 {
 		t.Errorf("a refused request left a volume: %+v", volumes)
 	}
@@ -173,20 +118,20 @@ func TestRefusals(t *testing.T) {
 // A deleted volume stays in the bucket and comes back from it with a new generation; a purged
 // one is gone.
 func TestDeleteRestorePurge(t *testing.T) {
-	cfg := testConfig(t)
-	n := startNode(t, cfg)
+	cfg := NodeConfig(t)
+	n := StartNode(t, cfg)
 	ctx := t.Context()
-	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Compress: new(false)})
+	v := CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Compress: new(false)})
 	data := bytes.Repeat([]byte("0123456789abcdef"), 4096)
-	writeBlocks(t, v.Medium(), 3, data)
+	WriteBlocks(t, v.Medium(), 3, data)
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := n.Volume(ctx, "v"); api.CodeOf(err) != api.CodeNotFound {
 		t.Fatal(err)
 	}
-	var read ReadSoFar
-	inspected, err := InspectBucket(ctx, cfg.Bucket.URL, true, &read)
+	var read gateway.ReadSoFar
+	inspected, err := gateway.InspectBucket(ctx, cfg.Bucket.URL, true, &read)
 	if err != nil || len(inspected) != 1 || inspected[0].Name != "v" || inspected[0].LSN != 1 || inspected[0].SizeBytes != 8<<20 || len(inspected[0].Damaged) != 0 {
 		t.Fatalf("%+v, %v", inspected, err)
 	}
@@ -194,7 +139,7 @@ func TestDeleteRestorePurge(t *testing.T) {
 		t.Errorf("an inspection of %d bytes counts %d reads of %d", len(data), read.Reads.Load(), read.Bytes.Load())
 	}
 	_, err = n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: "none"})
-	wantCode(t, err, api.CodeNotFound, "bucket inspect")
+	WantCode(t, err, api.CodeNotFound, "bucket inspect")
 	restored, err := n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: "v", As: "w"})
 	if err != nil {
 		t.Fatal(err)
@@ -203,39 +148,39 @@ func TestDeleteRestorePurge(t *testing.T) {
 		t.Fatalf("%+v", restored)
 	}
 	_, err = n.RestoreVolume(ctx, api.RestoreVolume{From: cfg.Bucket.URL, Volume: v.ID.String()})
-	wantCode(t, err, api.CodeConflict, "already")
-	stopNode(t, n)
+	WantCode(t, err, api.CodeConflict, "already")
+	StopNode(t, n)
 
-	n = startNode(t, cfg)
-	if got := readBlocks(t, n.volume(v.ID).Medium(), 3, 16); !bytes.Equal(got, data) {
+	n = StartNode(t, cfg)
+	if got := ReadBlocks(t, n.VolumeByID(v.ID).Medium(), 3, 16); !bytes.Equal(got, data) {
 		t.Fatal("the restored volume does not hold what was written")
 	}
 	if err := n.DeleteVolume(ctx, "w", api.DeleteVolume{Purge: true}); err != nil {
 		t.Fatal(err)
 	}
-	if inspected, err = InspectBucket(ctx, cfg.Bucket.URL, false, new(ReadSoFar)); err != nil || len(inspected) != 0 {
+	if inspected, err = gateway.InspectBucket(ctx, cfg.Bucket.URL, false, new(gateway.ReadSoFar)); err != nil || len(inspected) != 0 {
 		t.Fatalf("%+v, %v", inspected, err)
 	}
 }
 
 // A volume that another node took over: whoever asks is told its name, how to take it back, and what a deletion loses.
 func TestFencedVolume(t *testing.T) {
-	first, second := testConfig(t), testConfig(t)
+	first, second := NodeConfig(t), NodeConfig(t)
 	second.Bucket = first.Bucket
-	n, other := startNode(t, first), startNode(t, second)
+	n, other := StartNode(t, first), StartNode(t, second)
 	ctx := t.Context()
-	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Target: iqn})
+	v := CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20, BlockSize: 4096, Target: IQN})
 	data := make([]byte, 64<<10)
-	writeBlocks(t, v.Medium(), 0, data)
+	WriteBlocks(t, v.Medium(), 0, data)
 	if _, err := n.WaitVolume(ctx, "v", api.WaitVolume{Level: "object"}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := other.RestoreVolume(ctx, api.RestoreVolume{From: first.Bucket.URL, Volume: "v"}); err != nil {
 		t.Fatal(err)
 	}
-	writeBlocks(t, v.Medium(), 16, data)
+	WriteBlocks(t, v.Medium(), 16, data)
 	err := n.Drain(ctx)
-	wantCode(t, err, api.CodeUnavailable, "volume v: ")
+	WantCode(t, err, api.CodeUnavailable, "volume v: ")
 	if strings.Contains(err.Error(), "volume "+v.ID.String()+":") || !strings.Contains(err.Error(), "isergate volume show v") {
 		t.Errorf("drain: %v", err)
 	}
@@ -243,14 +188,14 @@ func TestFencedVolume(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "isergate volume show v") {
 		t.Errorf("wait: %v", err)
 	}
-	steps := []string{"isergate lun unmap " + iqn + " 0; isergate volume delete v)", "discards this node's dirty data", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.ID.String()}
+	steps := []string{"isergate lun unmap " + IQN + " 0; isergate volume delete v)", "discards this node's dirty data", "isergate volume restore --from '" + first.Bucket.URL + "' --volume " + v.ID.String()}
 	d, err := n.Volume(ctx, "v")
 	if err != nil || d.State != "fenced" || d.DirtyBytes == 0 {
 		t.Fatalf("%+v, %v", d, err)
 	}
 	events := func(kind string) string { // the event comes behind what it tells of
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
-			for _, e := range n.events.All() {
+			for _, e := range n.Parts.Events.All() {
 				if e.Type == kind {
 					return e.Text
 				}
@@ -266,7 +211,7 @@ func TestFencedVolume(t *testing.T) {
 			t.Errorf("event: %s", events("volume_fenced"))
 		}
 	}
-	if err := n.UnmapLUN(ctx, iqn, 0); err != nil {
+	if err := n.UnmapLUN(ctx, IQN, 0); err != nil {
 		t.Fatal(err)
 	}
 	if err := n.DeleteVolume(ctx, "v", api.DeleteVolume{}); err != nil {
@@ -283,85 +228,85 @@ func TestFencedVolume(t *testing.T) {
 // A deletion that a crash interrupted is finished by the next start.
 func TestDeletionIsResumed(t *testing.T) {
 	for _, purge := range []bool{false, true} {
-		cfg := testConfig(t)
-		n := startNode(t, cfg)
-		v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
-		writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
-		if _, err := n.catalog.Update(func(s *catalog.State) error {
+		cfg := NodeConfig(t)
+		n := StartNode(t, cfg)
+		v := CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
+		WriteBlocks(t, v.Medium(), 0, make([]byte, 4096))
+		if _, err := n.Parts.Catalog.Update(func(s *catalog.State) error {
 			s.Volumes[0].Deleting = &catalog.Deletion{Purge: purge}
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
-		stopNode(t, n)
-		n = startNode(t, cfg)
-		awaitDeletions(t, n)
-		if s := n.catalog.State(); len(s.Volumes) != 0 {
+		StopNode(t, n)
+		n = StartNode(t, cfg)
+		AwaitDeletions(t, n)
+		if s := n.Parts.Catalog.State(); len(s.Volumes) != 0 {
 			t.Fatalf("purge %v: %+v", purge, s.Volumes)
 		}
-		inspected, err := InspectBucket(t.Context(), cfg.Bucket.URL, false, new(ReadSoFar))
+		inspected, err := gateway.InspectBucket(t.Context(), cfg.Bucket.URL, false, new(gateway.ReadSoFar))
 		if err != nil || (len(inspected) == 0) != purge {
 			t.Fatalf("purge %v: %+v, %v", purge, inspected, err)
 		}
-		stopNode(t, n)
+		StopNode(t, n)
 	}
 }
 
 func TestWhoGetsIn(t *testing.T) {
-	cfg := testConfig(t)
+	cfg := NodeConfig(t)
 	cfg.Demo = true
-	n := startNode(t, cfg)
+	n := StartNode(t, cfg)
 	ctx := t.Context()
-	if _, err := n.CreateTarget(ctx, api.CreateTarget{Name: strings.ToUpper(iqn)}); err != nil {
+	if _, err := n.CreateTarget(ctx, api.CreateTarget{Name: strings.ToUpper(IQN)}); err != nil {
 		t.Fatal(err)
 	}
-	authorize := func(who, target string) (iscsi.Access, error) { return n.front.Authorize(ctx, who, target) }
-	if _, err := authorize(initiator, iqn); !errors.Is(err, iscsi.ErrForbidden) {
+	authorize := func(who, target string) (iscsi.Access, error) { return n.Parts.Front.Authorize(ctx, who, target) }
+	if _, err := authorize(Initiator, IQN); !errors.Is(err, iscsi.ErrForbidden) {
 		t.Errorf("without an ACL entry: %v", err)
 	}
-	if _, err := authorize(initiator, iqn+"x"); !errors.Is(err, iscsi.ErrNotFound) {
+	if _, err := authorize(Initiator, IQN+"x"); !errors.Is(err, iscsi.ErrNotFound) {
 		t.Errorf("a target that is not there: %v", err)
 	}
-	if s, err := n.Status(ctx); err != nil || s.Open || len(s.OpenTargets) != 1 || s.OpenTargets[0] != DemoTarget {
+	if s, err := n.Status(ctx); err != nil || s.Open || len(s.OpenTargets) != 1 || s.OpenTargets[0] != gateway.DemoTarget {
 		t.Errorf("status: %+v, %v", s, err)
 	}
-	if names := n.front.Targets(ctx, initiator); len(names) != 1 || names[0] != DemoTarget {
+	if names := n.Parts.Front.Targets(ctx, Initiator); len(names) != 1 || names[0] != gateway.DemoTarget {
 		t.Errorf("a stranger is told of %q", names)
 	}
-	if access, err := authorize(initiator, DemoTarget); err != nil || access.CHAP != nil || !access.Units.Exists(0) {
+	if access, err := authorize(Initiator, gateway.DemoTarget); err != nil || access.CHAP != nil || !access.Units.Exists(0) {
 		t.Errorf("the demo: %+v, %v", access, err)
 	}
-	if _, err := n.AddACL(ctx, iqn, api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte("0123456789abc"), MutualUser: "m", MutualSecret: []byte("0123456789xyz")}); err != nil {
+	if _, err := n.AddACL(ctx, IQN, api.AddACL{Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte("0123456789abc"), MutualUser: "m", MutualSecret: []byte("0123456789xyz")}); err != nil {
 		t.Fatal(err)
 	}
-	access, err := authorize(initiator, iqn)
+	access, err := authorize(Initiator, IQN)
 	if err != nil || access.CHAP == nil || access.CHAP.User != "u" || string(access.CHAP.Secret) != "0123456789abc" || access.CHAP.MutualUser != "m" || string(access.CHAP.MutualSecret) != "0123456789xyz" {
 		t.Fatalf("%+v, %v", access, err)
 	}
-	if names := n.front.Targets(ctx, initiator); len(names) != 2 {
+	if names := n.Parts.Front.Targets(ctx, Initiator); len(names) != 2 {
 		t.Errorf("an initiator with an entry is told of %q", names)
 	}
 	for _, bad := range []api.AddACL{
-		{Initiator: "x"}, {Initiator: initiator, CHAPUser: "u"}, {Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte("short")},
-		{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte("0123456789abc"), MutualUser: "m", MutualSecret: []byte("0123456789abc")},
+		{Initiator: "x"}, {Initiator: Initiator, CHAPUser: "u"}, {Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte("short")},
+		{Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte("0123456789abc"), MutualUser: "m", MutualSecret: []byte("0123456789abc")},
 	} {
-		if _, err := n.AddACL(ctx, iqn, bad); api.CodeOf(err) != api.CodeInvalid {
+		if _, err := n.AddACL(ctx, IQN, bad); api.CodeOf(err) != api.CodeInvalid {
 			t.Errorf("%s: %v", bad.Initiator, err)
 		}
 	}
-	if err := n.RemoveACL(ctx, iqn, initiator); err != nil {
+	if err := n.RemoveACL(ctx, IQN, Initiator); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := authorize(initiator, iqn); !errors.Is(err, iscsi.ErrForbidden) {
+	if _, err := authorize(Initiator, IQN); !errors.Is(err, iscsi.ErrForbidden) {
 		t.Errorf("after its entry was removed: %v", err)
 	}
 }
 
 // Secrets are in the catalogue file and nowhere else.
 func TestSecretsStayInTheCatalogue(t *testing.T) {
-	cfg := testConfig(t)
-	var log syncBuffer
-	n, err := tryNode(t, cfg, &log)
+	cfg := NodeConfig(t)
+	var log SyncBuffer
+	n, err := TryNode(t, cfg, &log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -371,20 +316,20 @@ func TestSecretsStayInTheCatalogue(t *testing.T) {
 	}
 	defer c.Close()
 	const secret = "moon-landing-1969"
-	if _, err := c.CreateTarget(t.Context(), api.CreateTarget{Name: iqn}); err != nil {
+	if _, err := c.CreateTarget(t.Context(), api.CreateTarget{Name: IQN}); err != nil {
 		t.Fatal(err)
 	}
-	acl, err := c.AddACL(t.Context(), iqn, api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte(secret)})
+	acl, err := c.AddACL(t.Context(), IQN, api.AddACL{Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte(secret)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = c.AddACL(t.Context(), iqn, api.AddACL{Initiator: initiator, CHAPUser: "u", CHAPSecret: []byte(secret), MutualUser: "m", MutualSecret: []byte(secret)})
+	_, err = c.AddACL(t.Context(), IQN, api.AddACL{Initiator: Initiator, CHAPUser: "u", CHAPSecret: []byte(secret), MutualUser: "m", MutualSecret: []byte(secret)})
 	targets, _ := c.Targets(t.Context())
 	status, _ := c.Status(t.Context())
 	shown, _ := json.Marshal([]any{acl, targets, status, err.Error()})
 	w := httptest.NewRecorder()
 	n.Metrics().ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-	stopNode(t, n)
+	StopNode(t, n)
 	for _, text := range []string{string(shown), w.Body.String(), log.String()} {
 		if strings.Contains(text, secret) || strings.Contains(text, "bW9vbi1sYW5kaW5n") {
 			t.Errorf("the secret is in %s", text)
@@ -392,33 +337,16 @@ func TestSecretsStayInTheCatalogue(t *testing.T) {
 	}
 }
 
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
-}
-
 func TestOneProcessPerDataDirectory(t *testing.T) {
-	cfg := testConfig(t)
-	n := startNode(t, cfg)
+	cfg := NodeConfig(t)
+	n := StartNode(t, cfg)
 	second := cfg
 	second.API.Socket += "2"
-	if _, err := tryNode(t, second, io.Discard); !errors.Is(err, ErrLocked) || !strings.Contains(err.Error(), "--data-dir") {
+	if _, err := TryNode(t, second, io.Discard); !errors.Is(err, gateway.ErrLocked) || !strings.Contains(err.Error(), "--data-dir") {
 		t.Fatal(err)
 	}
-	stopNode(t, n)
-	startNode(t, second)
+	StopNode(t, n)
+	StartNode(t, second)
 }
 
 func TestBusyAddressesAreNamed(t *testing.T) {
@@ -427,7 +355,7 @@ func TestBusyAddressesAreNamed(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	cfg := testConfig(t)
+	cfg := NodeConfig(t)
 	cfg.Portals = append(cfg.Portals, config.Portal{Listen: l.Addr().String(), Transport: config.TransportAuto})
 	for _, there := range []bool{false, true} { // the data directory
 		if there {
@@ -435,7 +363,7 @@ func TestBusyAddressesAreNamed(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if _, err := tryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "--portal") {
+		if _, err := TryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "--portal") {
 			t.Fatal(err)
 		}
 		if _, err := os.Lstat(cfg.DataDir); !there && !errors.Is(err, fs.ErrNotExist) {
@@ -447,7 +375,7 @@ func TestBusyAddressesAreNamed(t *testing.T) {
 	if err := os.WriteFile(cfg.API.Socket, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := tryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "is not a socket") {
+	if _, err := TryNode(t, cfg, io.Discard); err == nil || !strings.Contains(err.Error(), "is not a socket") {
 		t.Fatal(err)
 	}
 	// A socket that a crash left behind is replaced.
@@ -458,7 +386,7 @@ func TestBusyAddressesAreNamed(t *testing.T) {
 	dead.SetUnlinkOnClose(false)
 	_ = dead.Close()
 	cfg.API.Socket += "2"
-	startNode(t, cfg)
+	StartNode(t, cfg)
 	if info, err := os.Stat(cfg.API.Socket); err != nil || info.Mode().Perm() != 0o600 {
 		t.Fatalf("%v, %v", info, err)
 	}
@@ -488,7 +416,7 @@ func TestSupervisor(t *testing.T) {
 			}
 		}
 	}()
-	n := startNode(t, testConfig(t))
+	n := StartNode(t, NodeConfig(t))
 	seen := map[string]bool{}
 	for !seen["READY=1"] || !seen["WATCHDOG=1"] {
 		seen[<-first] = true
@@ -509,10 +437,10 @@ func TestSupervisor(t *testing.T) {
 }
 
 func TestMetrics(t *testing.T) {
-	n := startNode(t, testConfig(t))
-	v := createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
-	writeBlocks(t, v.Medium(), 0, make([]byte, 4096))
-	families, err := n.registry.Gather()
+	n := StartNode(t, NodeConfig(t))
+	v := CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 8 << 20})
+	WriteBlocks(t, v.Medium(), 0, make([]byte, 4096))
+	families, err := n.Parts.Registry.Gather()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -554,18 +482,18 @@ func TestMetrics(t *testing.T) {
 
 // A node serves profiles where it is told to, and nothing of them elsewhere.
 func TestPprof(t *testing.T) {
-	c := testConfig(t)
+	c := NodeConfig(t)
 	c.Debug.Pprof = "127.0.0.1:0"
-	n := startNode(t, c)
+	n := StartNode(t, c)
 	for path, want := range map[string]int{"/debug/pprof/goroutine?debug=1": http.StatusOK, "/debug/pprof/nonsense": http.StatusNotFound, "/metrics": http.StatusNotFound} {
 		w := httptest.NewRecorder()
-		pprofHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		gateway.PprofHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
 		if w.Code != want {
 			t.Errorf("%s: %d, want %d", path, w.Code, want)
 		}
 	}
 	w := httptest.NewRecorder()
-	api.Handler(api.Options{Service: n, Metrics: n.Metrics(), Logger: n.log}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/pprof/goroutine", nil))
+	api.Handler(api.Options{Service: n, Metrics: n.Metrics(), Logger: n.Parts.Log}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/debug/pprof/goroutine", nil))
 	if w.Code == http.StatusOK {
 		t.Error("the API serves profiles")
 	}
@@ -573,18 +501,18 @@ func TestPprof(t *testing.T) {
 
 // Volumes in the catalogue that cannot be opened do not keep the others from being served.
 func TestAVolumeThatDoesNotOpen(t *testing.T) {
-	cfg := testConfig(t)
-	n := startNode(t, cfg)
-	createVolume(t, n, api.CreateVolume{Name: "good", SizeBytes: 8 << 20, Target: iqn})
-	bad := createVolume(t, n, api.CreateVolume{Name: "bad", SizeBytes: 8 << 20, Target: iqn})
-	if _, err := n.catalog.Update(func(s *catalog.State) error {
+	cfg := NodeConfig(t)
+	n := StartNode(t, cfg)
+	CreateVolume(t, n, api.CreateVolume{Name: "good", SizeBytes: 8 << 20, Target: IQN})
+	bad := CreateVolume(t, n, api.CreateVolume{Name: "bad", SizeBytes: 8 << 20, Target: IQN})
+	if _, err := n.Parts.Catalog.Update(func(s *catalog.State) error {
 		s.VolumeByID(bad.ID).Bucket = "file:///dev/null/nothing"
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
-	stopNode(t, n)
-	n = startNode(t, cfg)
+	StopNode(t, n)
+	n = StartNode(t, cfg)
 	v, err := n.Volume(t.Context(), "bad")
 	if err != nil || v.State != string(cache.StateFailed) || v.Reason == "" || v.ContractMet {
 		t.Fatalf("%+v, %v", v, err)
@@ -593,7 +521,7 @@ func TestAVolumeThatDoesNotOpen(t *testing.T) {
 		t.Fatalf("%+v, %v", v, err)
 	}
 	_, err = n.WaitVolume(t.Context(), "bad", api.WaitVolume{Level: "local"})
-	wantCode(t, err, api.CodeUnavailable, "not served")
+	WantCode(t, err, api.CodeUnavailable, "not served")
 	status, err := n.Status(t.Context())
 	if err != nil || len(status.ContractUnmet) != 1 || status.ContractUnmet[0] != "bad" {
 		t.Fatalf("%+v, %v", status, err)
@@ -601,21 +529,21 @@ func TestAVolumeThatDoesNotOpen(t *testing.T) {
 }
 
 func TestLoginsAreRetryableUntilTheCatalogueIsCurrent(t *testing.T) {
-	runWorld(t, 1, func(w *simWorld) {
-		s := newPlacedSite(w, "aaa")
+	RunWorld(t, 1, func(w *SimWorld) {
+		s := NewPlacedSite(w, "aaa")
 		login := func(target string) error {
-			return errorOf(s.nodes[0].gateway().front.Authorize(w.t.Context(), "iqn.2026-01.example:host", target))
+			return ErrorOf(s.Nodes[0].Gateway().Parts.Front.Authorize(w.T.Context(), "iqn.2026-01.example:host", target))
 		}
 		const unknown = "iqn.2026-01.example:unknown"
-		s.crash()
-		noError(w.t, s.nodes[0].start())
+		s.Crash()
+		NoError(w.T, s.Nodes[0].Start())
 		for _, target := range []string{unknown, ""} {
 			if err := login(target); !errors.Is(err, iscsi.ErrUnavailable) {
-				w.t.Errorf("target %q before the first quorum: %v", target, err)
+				w.T.Errorf("target %q before the first quorum: %v", target, err)
 			}
 		}
-		noError(w.t, s.start())
-		s.await("the refusal is final", func() bool { return errors.Is(login(unknown), iscsi.ErrNotFound) })
-		noError(w.t, login(""))
+		NoError(w.T, s.Start())
+		s.Await("the refusal is final", func() bool { return errors.Is(login(unknown), iscsi.ErrNotFound) })
+		NoError(w.T, login(""))
 	})
 }

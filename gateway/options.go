@@ -41,8 +41,8 @@ func (n *Node) engineOptions() cache.Options {
 	if n.cfg.Cluster.Witness {
 		o.ReadCacheBytes = -1
 	}
-	if n.machine.engine != nil {
-		n.machine.engine(&o)
+	if n.machine.Engine != nil {
+		n.machine.Engine(&o)
 	}
 	return o
 }

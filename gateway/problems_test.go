@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"archive/tar"
@@ -21,46 +21,29 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	client "github.com/isergate/isergate/iser/initiator"
 )
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// problemOf returns the first problem of a code, or nil.
-func problemOf(t *testing.T, n *Node, code api.ProblemCode) *api.Problem {
-	t.Helper()
-	h, err := n.Health(t.Context())
-	noError(t, err)
-	if i := slices.IndexFunc(h.Problems, func(p api.Problem) bool { return p.Code == code }); i >= 0 {
-		return &h.Problems[i]
-	}
-	return nil
-}
-
 // loseJournal restarts a node with an empty journal disk.
 func loseJournal(t *testing.T, n *Node) *Node {
-	stopNode(t, n)
-	noError(t, os.RemoveAll(filepath.Join(n.cfg.DataDir, "journal")))
-	return startNode(t, n.cfg)
+	StopNode(t, n)
+	NoError(t, os.RemoveAll(filepath.Join(n.Parts.Cfg.DataDir, "journal")))
+	return StartNode(t, *n.Parts.Cfg)
 }
 
 func TestLostWritesLastUntilAcknowledged(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
+	InSimulatedTime(t, func(t *testing.T) {
 		const id = "writes_lost"
-		ctx, cfg := t.Context(), testConfig(t)
-		n := startNode(t, cfg)
+		ctx, cfg := t.Context(), NodeConfig(t)
+		n := StartNode(t, cfg)
 		for _, name := range []string{"a", "b", "c"} {
-			createVolume(t, n, api.CreateVolume{Name: name, SizeBytes: 1 << 20})
+			CreateVolume(t, n, api.CreateVolume{Name: name, SizeBytes: 1 << 20})
 		}
 		lost := func(when string, want ...string) {
 			t.Helper()
 			var got []string
-			if p := problemOf(t, n, id); p != nil {
+			if p := ProblemOf(t, n, id); p != nil {
 				got = p.Volumes
 			}
 			if !slices.Equal(got, want) {
@@ -71,119 +54,119 @@ func TestLostWritesLastUntilAcknowledged(t *testing.T) {
 		time.Sleep(time.Second)
 		n = loseJournal(t, n)
 		for i := range 2 * api.KeptEvents {
-			n.events.Emit("info", "drained", uuid.Nil, fmt.Sprint(i))
+			n.Parts.Events.Emit("info", "drained", uuid.Nil, fmt.Sprint(i))
 		}
-		stopNode(t, n)
-		n = startNode(t, cfg)
+		StopNode(t, n)
+		n = StartNode(t, cfg)
 		lost("after a restart", "a", "b", "c")
 		if events, _ := n.Events(ctx, "a"); !slices.ContainsFunc(events, func(e api.Event) bool { return e.Type == id }) {
 			t.Errorf("routine events pushed the loss out: %+v", events)
 		}
 
-		wantCode(t, n.DismissProblem(ctx, id), api.CodeConflict, "cannot dismiss")
-		wantCode(t, n.AcknowledgeProblem(ctx, "other", api.AcknowledgeProblem{}), api.CodeNotFound, "no problem")
-		wantCode(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a", "typo"}}), api.CodeNotFound, "typo")
-		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Before: &seen}))
+		WantCode(t, n.DismissProblem(ctx, id), api.CodeConflict, "cannot dismiss")
+		WantCode(t, n.AcknowledgeProblem(ctx, "other", api.AcknowledgeProblem{}), api.CodeNotFound, "no problem")
+		WantCode(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a", "typo"}}), api.CodeNotFound, "typo")
+		NoError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Before: &seen}))
 		lost("after mistakes", "a", "b", "c")
-		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a"}}))
+		NoError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{Volumes: []string{"a"}}))
 		lost("after one", "b", "c")
-		noError(t, n.DeleteVolume(ctx, "c", api.DeleteVolume{Purge: true}))
+		NoError(t, n.DeleteVolume(ctx, "c", api.DeleteVolume{Purge: true}))
 
-		noError(t, n.InitCluster(ctx))
-		stopNode(t, n)
-		n = startNode(t, cfg)
-		until(t, "the loss is committed", func() bool { return n.member.Ready() == nil && len(n.member.Records("lost/")) > 0 })
+		NoError(t, n.InitCluster(ctx))
+		StopNode(t, n)
+		n = StartNode(t, cfg)
+		Until(t, "the loss is committed", func() bool { return n.Parts.Member.Ready() == nil && len(n.Parts.Member.Records("lost/")) > 0 })
 		lost("in a cluster", "b")
-		noError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{}))
-		stopNode(t, n)
-		n = startNode(t, cfg)
-		until(t, "quorum", func() bool { return n.member.Ready() == nil })
+		NoError(t, n.AcknowledgeProblem(ctx, id, api.AcknowledgeProblem{}))
+		StopNode(t, n)
+		n = StartNode(t, cfg)
+		Until(t, "quorum", func() bool { return n.Parts.Member.Ready() == nil })
 		lost("at the end")
 	})
 }
 
 // Notices, names, losses and the idle probe belong to the cluster, not to the node that was asked.
 func TestHealthIsSharedByTheCluster(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
+	InSimulatedTime(t, func(t *testing.T) {
 		ctx := t.Context()
-		nodes, _ := startCluster(t, 3)
-		id := createVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 1 << 20}).ID
+		nodes, _ := StartCluster(t, 3)
+		id := CreateVolume(t, nodes[0], api.CreateVolume{Name: "v", SizeBytes: 1 << 20}).ID
 		survives := func(n *Node, want string) {
 			t.Helper()
-			until(t, "survives "+want, func() bool {
+			Until(t, "survives "+want, func() bool {
 				o, _ := n.Overview(ctx)
 				v, _ := n.Volume(ctx, "v")
 				return len(o.Volumes) == 1 && o.Volumes[0].Survives.Text == want && v.Survives.Text == want
 			})
 		}
 		survives(nodes[1], "1 node failure")
-		until(t, "one coordinator", func() bool {
-			return len(slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !n.monitor.Coordinator() })) == 1
+		Until(t, "one coordinator", func() bool {
+			return len(slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !n.Parts.Monitor.Coordinator() })) == 1
 		})
 
 		dismissed := func(want bool) {
 			t.Helper()
-			until(t, fmt.Sprint("dismissed: ", want), func() bool {
-				p := problemOf(t, nodes[2], api.ProblemWeakPolicy)
+			Until(t, fmt.Sprint("dismissed: ", want), func() bool {
+				p := ProblemOf(t, nodes[2], api.ProblemWeakPolicy)
 				return p != nil && p.Dismissed == want
 			})
 		}
-		createVolume(t, nodes[0], api.CreateVolume{Name: "w", SizeBytes: 1 << 20, Ack: "local"})
-		noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
+		CreateVolume(t, nodes[0], api.CreateVolume{Name: "w", SizeBytes: 1 << 20, Ack: "local"})
+		NoError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
 		dismissed(true)
-		createVolume(t, nodes[0], api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "local"})
+		CreateVolume(t, nodes[0], api.CreateVolume{Name: "x", SizeBytes: 1 << 20, Ack: "local"})
 		dismissed(false)
-		noError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
-		noError(t, nodes[0].RestoreProblem(ctx, "weak_policy"))
+		NoError(t, nodes[0].DismissProblem(ctx, "weak_policy"))
+		NoError(t, nodes[0].RestoreProblem(ctx, "weak_policy"))
 		dismissed(false)
 
 		var gone api.ClusterNode
-		until(t, "the nodes of one host have distinct names", func() bool {
+		Until(t, "the nodes of one host have distinct names", func() bool {
 			c, _ := nodes[1].Cluster(ctx)
-			gone = c.Nodes[slices.IndexFunc(c.Nodes, func(n api.ClusterNode) bool { return n.ID == nodes[0].member.Raft.ID().String() })]
-			return gone.Name == nodes[0].cfg.NodeName()+"-"+gone.ID[:8]
+			gone = c.Nodes[slices.IndexFunc(c.Nodes, func(n api.ClusterNode) bool { return n.ID == nodes[0].Parts.Member.Raft.ID().String() })]
+			return gone.Name == nodes[0].Parts.Cfg.NodeName()+"-"+gone.ID[:8]
 		})
-		nodes[0].ledger.RecordLoss(id, time.Now(), "why")
-		until(t, "the loss is committed", func() bool { return problemOf(t, nodes[1], api.ProblemWritesLost) != nil })
-		stopNode(t, nodes[0])
-		until(t, "the node is down", func() bool {
+		nodes[0].Parts.Ledger.RecordLoss(id, time.Now(), "why")
+		Until(t, "the loss is committed", func() bool { return ProblemOf(t, nodes[1], api.ProblemWritesLost) != nil })
+		StopNode(t, nodes[0])
+		Until(t, "the node is down", func() bool {
 			events, _ := nodes[1].ClusterEvents(ctx, "")
 			events.Items = slices.DeleteFunc(events.Items, func(e api.Event) bool { return e.Type != "node_down" || !strings.Contains(e.Text, gone.Name) })
-			return len(events.Items) > 0 && problemOf(t, nodes[1], api.ProblemNodeDown) != nil // the event may be an older one
+			return len(events.Items) > 0 && ProblemOf(t, nodes[1], api.ProblemNodeDown) != nil // the event may be an older one
 		})
-		if p := problemOf(t, nodes[1], api.ProblemNodeDown); p == nil || !strings.Contains(p.Summary, gone.Name) || problemOf(t, nodes[1], api.ProblemWritesLost) == nil {
+		if p := ProblemOf(t, nodes[1], api.ProblemNodeDown); p == nil || !strings.Contains(p.Summary, gone.Name) || ProblemOf(t, nodes[1], api.ProblemWritesLost) == nil {
 			t.Errorf("node_down is %+v, or the loss went with the node", p)
 		}
 		if v, _ := nodes[1].Volume(ctx, "v"); v.Survives.Text != "none" || slices.ContainsFunc(v.Replicas, func(r api.Replica) bool { return r.Node == gone.ID && r.InSync }) {
 			t.Errorf("survives %+v with %+v", v.Survives, v.Replicas)
 		}
 		_, err := nodes[1].RotateKeys(ctx)
-		wantCode(t, err, api.CodeUnavailable, gone.Name+" at "+gone.Address+" is down")
-		noError(t, nodes[1].ChangeNode(ctx, strings.ToUpper(gone.Name), api.ChangeNode{State: "draining"}))
+		WantCode(t, err, api.CodeUnavailable, gone.Name+" at "+gone.Address+" is down")
+		NoError(t, nodes[1].ChangeNode(ctx, strings.ToUpper(gone.Name), api.ChangeNode{State: "draining"}))
 	})
 }
 
 func TestIdleBucketIsProbedOnceAMinute(t *testing.T) {
 	t.Parallel()
-	cfg := testConfig(t)
-	n := startNode(t, cfg)
-	n.cancel() // the test drives the probes
-	n.background.Wait()
+	cfg := NodeConfig(t)
+	n := StartNode(t, cfg)
+	n.Cancel()() // the test drives the probes
+	n.Background().Wait()
 	contact := func() time.Time {
 		s, _ := n.Status(t.Context())
 		return *s.Buckets[0].LastContact
 	}
 	first := contact()
-	if n.buckets.ProbeIdle(t.Context(), first.Add(50*time.Second)); !contact().Equal(first) {
+	if n.Parts.Buckets.ProbeIdle(t.Context(), first.Add(50*time.Second)); !contact().Equal(first) {
 		t.Error("probed early")
 	}
-	if n.buckets.ProbeIdle(t.Context(), first.Add(61*time.Second)); !contact().After(first) {
+	if n.Parts.Buckets.ProbeIdle(t.Context(), first.Add(61*time.Second)); !contact().After(first) {
 		t.Error("not probed")
 	}
 	dir := strings.TrimPrefix(cfg.Bucket.URL, "file://")
-	noError(t, os.Rename(dir, dir+".away"))
-	n.buckets.ProbeIdle(t.Context(), first.Add(time.Hour))
-	if p := problemOf(t, n, api.ProblemBucketUnreachable); p == nil || p.Summary != "The bucket directory "+dir+" is missing or empty." {
+	NoError(t, os.Rename(dir, dir+".away"))
+	n.Parts.Buckets.ProbeIdle(t.Context(), first.Add(time.Hour))
+	if p := ProblemOf(t, n, api.ProblemBucketUnreachable); p == nil || p.Summary != "The bucket directory "+dir+" is missing or empty." {
 		t.Errorf("%+v", p)
 	}
 }
@@ -191,10 +174,10 @@ func TestIdleBucketIsProbedOnceAMinute(t *testing.T) {
 func TestRefusedLogins(t *testing.T) {
 	t.Parallel()
 	const target, host, secret = "iqn.2026-11.com.example:t", "iqn.2026-11.com.example:host", "twelve bytes or more"
-	ctx, n := t.Context(), startNode(t, testConfig(t))
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: target})
+	ctx, n := t.Context(), StartNode(t, NodeConfig(t))
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: target})
 	login := func(initiator, target, secret string) {
-		o := client.Options{Portal: n.front.Addresses()[0], InitiatorName: initiator, TargetName: target}
+		o := client.Options{Portal: n.Parts.Front.Addresses()[0], InitiatorName: initiator, TargetName: target}
 		if secret != "" {
 			o.CHAP = &client.CHAP{User: "u", Secret: secret}
 		}
@@ -217,12 +200,12 @@ func TestRefusedLogins(t *testing.T) {
 	login(host, target, "")
 	want("no_acl2")
 	_, err := n.AddACL(ctx, target, api.AddACL{Initiator: host, CHAPUser: "u", CHAPSecret: []byte(secret)})
-	noError(t, err)
+	NoError(t, err)
 	want()
 	login(host, target, "another long secret")
 	want("authentication_failed3")
 	login(host, target, secret)
-	until(t, "the login ends the entry", func() bool { return len(n.front.RefusedLogins()) == 0 })
+	Until(t, "the login ends the entry", func() bool { return len(n.Parts.Front.RefusedLogins()) == 0 })
 	login(host, target+"x", "")
 	want("no_such_target1")
 
@@ -231,7 +214,7 @@ func TestRefusedLogins(t *testing.T) {
 	}
 	events, _ := n.Events(ctx, "")
 	events = slices.DeleteFunc(events, func(e api.Event) bool { return e.Type != "login_refused" })
-	if kept := len(n.front.RefusedLogins()); kept != 100 || len(events) < 3 || len(events) > 20 {
+	if kept := len(n.Parts.Front.RefusedLogins()); kept != 100 || len(events) < 3 || len(events) > 20 {
 		t.Errorf("%d entries and %d events", kept, len(events))
 	}
 }
@@ -250,18 +233,18 @@ func TestNoSecretInSupportBundleOrWebhook(t *testing.T) {
 		bodies <- string(body)
 	}))
 	defer hook.Close()
-	ctx, cfg := t.Context(), testConfig(t)
+	ctx, cfg := t.Context(), NodeConfig(t)
 	cfg.Encryption.KeyCommand = "echo " + key
 	cfg.Webhook = config.Webhook{URL: hook.URL + "/hook-path-secret?key=hook-query-secret", TokenFile: filepath.Join(t.TempDir(), "token")}
-	noError(t, os.WriteFile(cfg.Webhook.TokenFile, []byte("hook-token-secret\n"), 0o600))
-	n := startNode(t, cfg)
-	secrets = append(secrets, newAccessToken(t, n, api.RoleAdmin))
-	createVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: target, Encrypt: true, Labels: &api.Labels{"note": text}})
+	NoError(t, os.WriteFile(cfg.Webhook.TokenFile, []byte("hook-token-secret\n"), 0o600))
+	n := StartNode(t, cfg)
+	secrets = append(secrets, NewAccessToken(t, n, api.RoleAdmin))
+	CreateVolume(t, n, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Target: target, Encrypt: true, Labels: &api.Labels{"note": text}})
 	_, err := n.AddACL(ctx, target, api.AddACL{Initiator: target + "host", CHAPUser: "u", CHAPSecret: []byte(secrets[1]), MutualUser: "m", MutualSecret: []byte(secrets[2])})
-	noError(t, err)
+	NoError(t, err)
 	n = loseJournal(t, n)
 	seen := <-bodies
-	noError(t, n.TestWebhook(ctx))
+	NoError(t, n.TestWebhook(ctx))
 	if seen += <-bodies; !strings.Contains(seen, `"code":"writes_lost"`) || !strings.Contains(seen, `"event":"test"`) {
 		t.Errorf("the webhook got %s", seen)
 	}
@@ -269,17 +252,17 @@ func TestNoSecretInSupportBundleOrWebhook(t *testing.T) {
 	seen += n.TestWebhook(ctx).Error()
 
 	bundle, err := n.SupportBundle(ctx)
-	noError(t, err)
+	NoError(t, err)
 	unzip := func(data []byte) []byte {
 		r, err := gzip.NewReader(bytes.NewReader(data))
-		noError(t, err)
+		NoError(t, err)
 		data, err = io.ReadAll(r)
-		noError(t, err)
+		NoError(t, err)
 		return data
 	}
 	files, archive := map[string][]byte{}, tar.NewReader(bytes.NewReader(unzip(bundle)))
 	for header, err := archive.Next(); err != io.EOF; header, err = archive.Next() {
-		noError(t, err)
+		NoError(t, err)
 		body, _ := io.ReadAll(archive)
 		if strings.HasSuffix(header.Name, ".pprof") {
 			body = unzip(body)

@@ -1,4 +1,4 @@
-package gateway
+package gateway_test
 
 import (
 	"crypto/x509"
@@ -13,7 +13,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/config"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/internal/sitesetup"
 	"github.com/isergate/isergate/internal/testtier"
 )
@@ -21,19 +23,19 @@ import (
 // Each step changes some keys and restarts a node with data. A new key needs a place in a step.
 func TestKeysChangeOnANodeWithData(t *testing.T) {
 	testtier.SlowUnderRace(t)
-	dir, own, seen := t.TempDir(), ownNet(t), map[string]bool{}
-	noError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
+	dir, own, seen := t.TempDir(), OwnNet(t), map[string]bool{}
+	NoError(t, os.WriteFile(dir+"/key", []byte(strings.Repeat("1", 64)), 0o600))
 	authority, err := sitesetup.NewAuthority()
-	noError(t, err)
-	noError(t, os.WriteFile(dir+"/authority.key", authority, 0o600))
-	noError(t, os.Mkdir(dir+"/j", 0o700))
-	noError(t, os.Mkdir(dir+"/r", 0o700))
+	NoError(t, err)
+	NoError(t, os.WriteFile(dir+"/authority.key", authority, 0o600))
+	NoError(t, os.Mkdir(dir+"/j", 0o700))
+	NoError(t, os.Mkdir(dir+"/r", 0o700))
 	receiver := httptest.NewTLSServer(http.NotFoundHandler())
 	defer receiver.Close()
 	private, err := x509.MarshalPKCS8PrivateKey(receiver.TLS.Certificates[0].PrivateKey)
-	noError(t, err)
-	noError(t, os.WriteFile(dir+"/tls.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), 0o600))
-	noError(t, os.WriteFile(dir+"/tls.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw}), 0o600))
+	NoError(t, err)
+	NoError(t, os.WriteFile(dir+"/tls.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private}), 0o600))
+	NoError(t, os.WriteFile(dir+"/tls.crt", pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: receiver.Certificate().Raw}), 0o600))
 	settings, letters := map[string]any{}, ""
 	for i, step := range []struct{ keys, move, warning string }{
 		{keys: `data_dir: DIR/d, portals: ["127.0.0.1:0"], bucket.url: "file://DIR/a", cache.journal: 160MiB, cache.segment: 32MiB, cache.read_cache: 96MiB`},
@@ -50,7 +52,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 			encryption.key_file: "", encryption.key_command: cat DIR/key, portals: ["NET.1:7401,transport=tcp"],
 			metrics.listen: "127.0.0.1:0", metrics.no_volume_histograms: true, dashboard.listen: "127.0.0.1:0", debug.pprof: "127.0.0.1:0",
 			cluster.listen: "NET.1:7400", cluster.advertise: "NET.1:7400", cluster.zone: z, cluster.lease: 10s, cluster.witness: true`,
-			move: "/d /e", warning: servesAlone},
+			move: "/d /e", warning: gateway.ServesAlone},
 		{keys: `cache.journal: 160MiB, cache.journal_dir: DIR/j, cache.read_cache_dir: DIR/r, demo: true,
 			bucket.sse: "aws:kms", bucket.sse_kms_key_id: k, bucket.storage_class: STANDARD_IA,
 			api.listen: "127.0.0.1:0", api.tls_cert: DIR/tls.crt, api.tls_key: DIR/tls.key, api.token_file: DIR/key,
@@ -60,7 +62,7 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 		{keys: `cache.journal_dir: ""`, warning: "the journal is still in " + dir + "/j"},
 	} {
 		var changes map[string]any
-		noError(t, yaml.Unmarshal([]byte("{"+strings.NewReplacer("DIR", dir, "NET", own, "\t", " ").Replace(step.keys)+"}"), &changes))
+		NoError(t, yaml.Unmarshal([]byte("{"+strings.NewReplacer("DIR", dir, "NET", own, "\t", " ").Replace(step.keys)+"}"), &changes))
 		for key, value := range changes {
 			seen[key] = i > 0
 			into := settings
@@ -73,31 +75,31 @@ func TestKeysChangeOnANodeWithData(t *testing.T) {
 			into[key] = value
 		}
 		text, err := yaml.Marshal(settings)
-		noError(t, err)
-		noError(t, os.WriteFile(dir+"/c", text, 0o600))
+		NoError(t, err)
+		NoError(t, os.WriteFile(dir+"/c", text, 0o600))
 		if from, to, ok := strings.Cut(step.move, " "); ok {
-			noError(t, os.Rename(dir+from, dir+to))
+			NoError(t, os.Rename(dir+from, dir+to))
 		}
 		c, err := config.Load(dir+"/c", config.Flags{})
-		noError(t, err)
-		n, err := tryNode(t, c, io.Discard)
+		NoError(t, err)
+		n, err := TryNode(t, c, io.Discard)
 		if err != nil {
 			t.Fatalf("step %d: %v", i, err)
 		}
-		if len(n.front.Addresses()) == 0 || !strings.Contains(strings.Join(n.cfg.Warnings(), "\n"), step.warning) {
-			t.Fatalf("step %d: portals %v, warnings %q", i, n.front.Addresses(), n.cfg.Warnings())
+		if len(n.Parts.Front.Addresses()) == 0 || !strings.Contains(strings.Join(n.Parts.Cfg.Warnings(), "\n"), step.warning) {
+			t.Fatalf("step %d: portals %v, warnings %q", i, n.Parts.Front.Addresses(), n.Parts.Cfg.Warnings())
 		}
 		if c.Cluster.Witness && n.InitCluster(t.Context()) == nil {
 			t.Fatal("the node has created a cluster, in which it would not serve")
 		}
 		if i == 0 {
-			createVolume(t, n, lettered)
+			CreateVolume(t, n, Lettered)
 		}
-		_, v := served(t, "v", n)
-		wantLetters(t, v, letters)
+		_, v := Served(t, "v", n)
+		WantLetters(t, v, letters)
 		letters += string(rune('a' + i))
-		writeLetter(t, v, letters[i])
-		stopNode(t, n)
+		WriteLetter(t, v, letters[i])
+		StopNode(t, n)
 	}
 
 	var walk func(prefix string, section reflect.Type)

@@ -143,7 +143,7 @@ func startServers(n *Node, topology fleet.Topology) (_ *servers, err error) {
 		}
 		n.log.Info("dashboard", "url", s.dashboard.URL())
 	}
-	listener, handler, err := n.machine.listenSocket(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, local)))
+	listener, handler, err := n.listenAPI(s.socket, n.withProbes(topology, dashboard.WithLinks(s.dashboard, local)))
 	if err != nil {
 		return nil, err
 	}

@@ -45,8 +45,12 @@ func TestPrivateSocketLeavesOtherModesAlone(t *testing.T) {
 	})
 	for i := 0; i < 1000 && !t.Failed(); i++ {
 		l, err := listenSocket(dir + "/s")
-		noError(t, err)
+		if err != nil {
+			t.Fatal(err)
+		}
 		wantMode("/s", 0o600)
-		noError(t, l.Close())
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }

@@ -15,7 +15,7 @@ func init() {
 			file: "cluster/replicator/copies.go",
 			from: "if follows && ",
 			to:   "if false && follows && ",
-			test: test{pkg: "./gateway", run: "TestDeletedJournalIsNoCopy"},
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestDeletedJournalIsNoCopy"},
 		},
 	}...)
 }

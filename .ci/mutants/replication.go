@@ -169,14 +169,14 @@ func init() {
 			file: "cluster/replicator/replicator.go",
 			from: "v.node.Restarted()",
 			to:   "",
-			test: test{pkg: "./gateway", run: "TestStartFromEarlierDisk$"},
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestStartFromEarlierDisk$"},
 		},
 		{
 			name: "cluster: a node votes with an outdated Raft log",
 			file: "cluster/abstain.go",
 			from: "!outdatedLog(own, c.applied)",
 			to:   "!outdatedLog(own, 0)",
-			test: test{pkg: "./gateway", run: "TestRevertedNodeDoesNotVote$"},
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestRevertedNodeDoesNotVote$"},
 		},
 		{
 			name: "replication: a replica answers before its promise is synced",
@@ -239,7 +239,7 @@ func init() {
 			file: "cache/replica.go",
 			from: "if r.v.endedEpoch != r.v.epoch {",
 			to:   "if false {",
-			test: test{pkg: "./gateway", run: "TestLossAroundOrderlyStopIsReported$"},
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestLossAroundOrderlyStopIsReported$"},
 		},
 	}...)
 }

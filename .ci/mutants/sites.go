@@ -2,10 +2,10 @@ package main
 
 // simulated finds a bug by random sequences of the whole-system simulation. It searches the odd
 // seeds, which have several sites.
-var simulated = test{pkg: "./gateway", run: "TestSimulation$/[13579]$", env: []string{"ISERGATE_SEEDS=1200"}, replay: true}
+var simulated = test{pkg: "./gateway/internal/simulation", run: "TestSimulation$/[13579]$", env: []string{"ISERGATE_SEEDS=1200"}, replay: true}
 
 // simulatedByDefault is for the bugs that the default seeds must find.
-var simulatedByDefault = test{pkg: "./gateway", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=12"}, replay: true}
+var simulatedByDefault = test{pkg: "./gateway/internal/simulation", run: "TestSimulation$", env: []string{"ISERGATE_SEEDS=12"}, replay: true}
 
 // These changes let a mirror delete on evidence from another bucket.
 func init() {

@@ -30,7 +30,7 @@ func init() {
 			file: "gateway/internal/member/unverified.go",
 			from: "if start.Lacks(cut.Tail) {",
 			to:   "if start.Lacks(cut.Tail) && false {",
-			test: test{pkg: "./gateway", run: "TestUnverifiedStartReportsALoss"},
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestUnverifiedStartReportsALoss"},
 		},
 	}...)
 }

@@ -123,7 +123,7 @@ func TestCompatRareNames(t *testing.T) {
 	found := map[string]bool{}
 	for _, dir := range []string{"cache", "cluster", "gateway", "internal", "iser", "objectstore"} {
 		err := filepath.WalkDir("../../"+dir, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.Contains(path, "/testsite/") {
 				return err
 			}
 			source, err := os.ReadFile(path)

@@ -1,0 +1,130 @@
+package simulation
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
+)
+
+// An excuse names the disaster or mistake in the model that prevents progress until an operator
+// repairs it. It is empty if there is none. The recommended site accepts no excuse.
+
+func (t simTurn) volumeExcuse() string {
+	switch c := t.c; {
+	case c.fenced:
+		return "taken over by another site"
+	case c.damaged:
+		return "damaged in its bucket"
+	case c.leaving || c.mayPurge():
+		return "being deleted"
+	case t.site.state.Standby.Role.Changing():
+		return "an unfinished switch-over"
+	}
+	return ""
+}
+
+func (t simTurn) mirrorExcuse() string {
+	switch b := t.otherBucket(t.c.bucket); {
+	case t.volumeExcuse() != "":
+		return t.volumeExcuse()
+	case t.c.takenOverIn(b):
+		return "taken over in the mirror"
+	case t.site.state.Level < 5 && slices.ContainsFunc(t.volumes, func(v *modelVolume) bool { return v.parent != nil && v.takenOverIn(b) }):
+		return "a clone was restored in the mirror at format level 4"
+	case t.c.restsOnDamage(b):
+		return "damaged in the mirror"
+	case t.follows():
+		return "a standby does not mirror"
+	case t.awaitsFencedAncestor(b):
+		return "an ancestor was taken over by another site"
+	}
+	return ""
+}
+
+// awaitsFencedAncestor reports whether a clone has come from another site, which has also taken over an
+// ancestor that this site still lists. Nobody copies that ancestor to b until it is deleted or restored here.
+func (t simTurn) awaitsFencedAncestor(b *modelBucket) bool {
+	for v := t.c.parent; v != nil && t.c.copies[0].site != t.site; v = v.parent {
+		if c := t.site.copyOf(v.id); c != nil && c.fenced && c.bucket != b {
+			return true
+		}
+	}
+	return false
+}
+
+// snapshotExcuse allows for a mirror that has copied a damaged snapshot with a volume whose later writes
+// made it whole. The snapshots that were readable at the restore must stay so: checkCopy reads them.
+func (t simTurn) snapshotExcuse() string {
+	damagedSource := func(c *modelCopy) bool { return c.damaged && c.bucket != t.c.bucket }
+	if earlier := t.c.copies[:slices.Index(t.c.copies, t.c)]; slices.ContainsFunc(earlier, damagedSource) {
+		return "restored from the mirror of a damaged bucket"
+	}
+	return t.volumeExcuse()
+}
+
+// siteExcuse returns the first excuse of any volume or its mirror.
+func (t simTurn) siteExcuse() (excuse string) {
+	for _, t.c = range t.site.copies {
+		excuse = cmp.Or(excuse, Either(t.c.isMirrored(), t.mirrorExcuse(), t.volumeExcuse()))
+	}
+	return excuse
+}
+
+func (t simTurn) problemExcuse(p api.Problem) string {
+	ofVolumes := func(excuse func(simTurn) string) string {
+		for _, t.c = range t.site.copies {
+			if named := len(p.Volumes) == 0 || slices.Contains(p.Volumes, t.c.listed.Name); named && excuse(t) != "" {
+				return excuse(t)
+			}
+		}
+		return ""
+	}
+	role := t.site.state.Standby
+	livesInMirror := func(c *modelCopy) bool {
+		return slices.ContainsFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return !m.Switched && m.URL == c.bucket.url })
+	}
+	switch {
+	case p.Code == api.ProblemTooFewCopies && !t.isCluster():
+		return "a founder without peers"
+	case p.ID == "volume_not_served:handover" && t.follows():
+		return "an unfinished switch-over"
+	case p.ID == "mirror_behind:site:promoted" && role.URL != "":
+		return "promoted without a mirror"
+	case strings.HasSuffix(p.ID, ":unmirrored") && slices.ContainsFunc(t.site.copies, livesInMirror):
+		return "restored in the mirror"
+	case p.ID == "bucket_damaged:snapshots":
+		return ofVolumes(simTurn.snapshotExcuse)
+	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesUncopyableOrphan(p):
+		return "deleted, and damaged in its bucket or forked in the mirror"
+	}
+	switch p.Code {
+	case api.ProblemSiteTakenOver, api.ProblemStandbyBehind, api.ProblemStandbyNotReady:
+		return Either(role.Role != "", "depends on another site", "")
+	case api.ProblemPurgeSuspended:
+		return "a purge awaits confirmation"
+	case api.ProblemMirrorBehind, api.ProblemMirrorDiverged, api.ProblemRecoveryFailed:
+		return ofVolumes(simTurn.mirrorExcuse)
+	}
+	return ofVolumes(simTurn.volumeExcuse)
+}
+
+// namesUncopyableOrphan reports whether a problem is about a volume that the site no longer lists, and the
+// model knows why it cannot be copied: its source is damaged, or the mirror has another site's history of it.
+func (t simTurn) namesUncopyableOrphan(p api.Problem) bool {
+	differs := strings.Contains(p.Detail, "the source lacks volumes/")
+	damaged := differs || strings.Contains(p.Detail, "the source is damaged")
+	for _, m := range t.site.state.Mirrors {
+		if strings.HasSuffix(p.ID, ":"+m.Name) {
+			livedThere := func(c *modelCopy) bool { return c.site != t.site && c.bucket.url == m.URL }
+			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
+				explained := damaged && v.restsOnDamage(t.bucketAt(m.Source)) || differs && slices.ContainsFunc(v.copies, livedThere)
+				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && explained
+			})
+		}
+	}
+	return false
+}

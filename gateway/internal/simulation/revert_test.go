@@ -1,0 +1,78 @@
+package simulation
+
+import (
+	"time"
+
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
+)
+
+// atLevel6 makes an action rare where it can only be refused.
+func atLevel6(weight func(simTurn) float64) func(simTurn) float64 {
+	return func(t simTurn) float64 { return weight(t) * Either(t.site.state.Level >= meta.LevelFormat6, 1, 0.05) }
+}
+
+// revertVolume usually logs the site's hosts out first. Its undo snapshot joins the model, so later
+// actions read it, clone it and revert to it.
+func (t simTurn) revertVolume() {
+	for _, x := range t.sessions {
+		if x.site == t.site {
+			x.session.Close()
+		}
+	}
+	// The model tells snapshots apart by name, and two sites would give theirs the same within a second.
+	time.Sleep(Either(len(t.c.copies) > 1, time.Second, 100*time.Millisecond))
+	var host *modelSession
+	if t.isLive() && t.chance(0.2) {
+		if x, ok := t.as("login").connect(); ok {
+			host = x
+			defer x.session.Close()
+		}
+	}
+	snapshot, at, content := t.pastState()
+	r := api.RevertVolume{Snapshot: snapshot, At: at, IgnoreOffline: host == nil && t.chance(0.7)}
+	done, err := t.api.RevertVolume(t.ctx, t.c.id, r)
+	if t.did(err, r, done.Undo, done.Unchanged); WasRefused(err) {
+		return
+	}
+	if err == nil && host != nil && ErrorOf(host.disk.Read(0, ModelBlock)) == nil {
+		t.failf("%s was reverted while %s was logged in", t.c, host.name)
+	}
+	t.c.addSnapshot(done.Undo, false, err == nil && !done.Unchanged)
+	t.c.change(err == nil, func(modelImage) modelImages { return content })
+	if err == nil && !done.Unchanged && t.chance(0.3) {
+		t.repeatRevert(r, done)
+	}
+}
+
+// repeatRevert checks that a caller who lost the reply can still learn the way back.
+func (t simTurn) repeatRevert(r api.RevertVolume, first api.Reverted) {
+	again, err := t.api.RevertVolume(t.ctx, t.c.id, r)
+	if t.did(err, "again", again.Undo, again.Unchanged) && again.Undo != first.Undo {
+		t.failf("a repeated revert of %s names %q as its undo, want %s", t.c, again.Undo, first.Undo)
+	}
+}
+
+// hostNameActions name the initiator of the attachments, and check that the name then works.
+func hostNameActions() []simAction {
+	const name, initiator = "driver", SimPrefix + "driver"
+	isNamed := func(t simTurn) bool { return t.site.state.Host(name) != nil }
+	return []simAction{
+		{"addHost", themeSettings, atLevel6(when(isNamed, 0.1, 0.8)), func(t simTurn) {
+			if !t.did(ErrorOf(t.api.AddHost(t.ctx, name, api.AddHost{Initiator: initiator}))) || t.chance(0.5) {
+				return
+			}
+			a, err := t.api.AttachVolume(t.ctx, t.c.id, name, api.AttachVolume{})
+			if t.as("attachVolume").did(err, name) && (a.Host != initiator || a.HostName != name) {
+				t.failf("an attachment to %s went to %s (%s)", name, a.Host, a.HostName)
+			}
+		}},
+		{"removeHost", themeSettings, when(isNamed, 1.5, 0), func(t simTurn) {
+			if t.chance(0.7) {
+				t.as("detachVolume").did(ErrorOf(t.api.DetachVolume(t.ctx, t.c.id, name)), name)
+			}
+			t.did(t.api.RemoveHost(t.ctx, name))
+		}},
+	}
+}
