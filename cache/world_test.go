@@ -116,7 +116,7 @@ var testNode = uuid.MustParse("00000000-0000-4000-8000-000000000001")
 // options of a small engine on w.
 func (w *world) options(t *testing.T) Options {
 	level := slog.LevelError + 1
-	if testing.Verbose() && !testtier.Any() {
+	if testtier.Verbose() && !testtier.Any() {
 		level = slog.LevelInfo
 	}
 	o := Options{

@@ -5,7 +5,7 @@
 //	go run ./.ci/mutants -run REGEXP     those whose name matches
 //	go run ./.ci/mutants -skip REGEXP    those whose name does not match
 //	go run ./.ci/mutants -record         also notes in seeds.json which seed has found each change
-//	go run ./.ci/mutants -check          only that each change still applies; takes a second
+//	go run ./.ci/mutants -check          only that each change still applies, and that its test exists
 package main
 
 import (
@@ -26,6 +26,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // mutant is one change, and the test that must notice it.
@@ -257,7 +259,8 @@ func run(ctx context.Context) error {
 			continue
 		}
 		list = append(list, m)
-		if _, err := m.apply(root); err != nil {
+		_, err := m.apply(root)
+		if err := cmp.Or(err, testtier.CheckSelection(m.test.pkg, m.test.run)); err != nil {
 			fmt.Fprintf(os.Stderr, "%s: %v\n", m.name, err)
 			stale++
 		}

@@ -131,7 +131,7 @@ func newFleet(t *testing.T, mode timing, nodes, volumes int) *fleet {
 // boot starts the engine, and has the cluster know its journal.
 func (m *machine) boot(f *fleet) {
 	level := slog.LevelError + 1
-	if testing.Verbose() {
+	if testtier.Verbose() {
 		level = slog.LevelWarn
 	}
 	e, err := cache.Open(context.Background(), cache.Options{

@@ -124,7 +124,7 @@ func newWorldAt(t testing.TB, mode timing, level uint8, nodes, volumes int, prot
 	}
 	w := &world{TB: t, protocol: protocol, authority: a, root: certificate, conns: map[net.Conn][2]int{}, cut: -1}
 	out := io.Discard
-	if testing.Verbose() {
+	if testtier.Verbose() {
 		out = os.Stderr
 	}
 	w.log = slog.New(slog.NewTextHandler(out, &slog.HandlerOptions{Level: slog.LevelWarn}))
