@@ -74,6 +74,7 @@ func TestReleasesMatchTheRecords(t *testing.T) {
 		3: {cli + "roles.txt", e2e + "openapi.txt"},
 		4: {e2e + "openapi.json.gz"},
 		6: {e2e + "level6.tar.zst"},
+		7: {e2e + "level7.tar.zst"},
 	} {
 		for _, record := range records {
 			var listed []string

@@ -67,6 +67,7 @@ func TestCompatAPI(t *testing.T) {
 	call(thirdReleaseCalls)
 	call(fourthReleaseCalls)
 	call(fifthReleaseCalls)
+	call(sixthReleaseCalls)
 	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
@@ -122,6 +123,7 @@ func TestCompatAPI(t *testing.T) {
 		DELETE /v1/cluster/nodes/NODE/maintenance
 		GET /v1/refresh
 		POST /v1/cluster/authority/rotate`)
+	c.until("the node has renewed its lease", func() bool { return g.metric("isergate_cluster_lease_least_margin_seconds") != "" })
 	metrics = append(metrics, metricShapes(g)...)
 
 	g = newGateway(t).start()
@@ -335,6 +337,19 @@ const fifthReleaseCalls = `
 	GET /v1/volumes/p/image
 	DELETE /v1/volumes/p/import
 	DELETE /v1/volumes/p {"purge":true}`
+
+// sixthReleaseCalls covers the routes that 0.6.0 added.
+const sixthReleaseCalls = `
+	GET /v1/jobs
+	GET /v1/node/jobs
+	GET /v1/unpurged-volumes
+	GET /v1/settings
+	GET /v1/node/settings
+	POST /v1/node/settings/check {"set":{"cost.egress_per_gib":"0.01"}}
+	PATCH /v1/settings {"set":{"cost.egress_per_gib":"0.01"}}
+	PATCH /v1/settings {"set":{"deletion_delay":"6m"}}
+	PATCH /v1/settings {"set":{"missing":"1"}}
+	PATCH /v1/settings {"unset":["cost.egress_per_gib"]}`
 
 // wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
 func wantEveryRoute(t *testing.T, calls []string) {

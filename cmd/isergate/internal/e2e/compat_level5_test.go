@@ -66,6 +66,7 @@ type level5Facts struct {
 	Description []string
 	ChartsEnd   int64            // a Unix time by which the write to "charted" was in the charts
 	ChartFiles  map[string]int64 // of the first node, with their sizes
+	EgressPrice string           // a setting of the site, from 0.6.0 on
 }
 
 type level5Site struct {
@@ -181,6 +182,8 @@ func recordLevel5(t *testing.T, archive, kind string) {
 		s.ChartsEnd = time.Now().Unix()
 		return !slices.ContainsFunc(s.servers(), func(g *gatewayProcess) bool { return s.chartedKiB(g) == 0 })
 	})
+	s.EgressPrice = "0.037"
+	g.run("config", "set", "cost.egress_per_gib="+s.EgressPrice)
 	g.get(&s.ChartFiles, "/v1/charts/files")
 	g.run("drain")
 	s.Description = g.describe()
@@ -368,6 +371,10 @@ func TestCompatStoredLevel5(t *testing.T) {
 						if v := g.show("shared"); v.PreferredOwnerName != "a" {
 							t.Errorf("the preferred owner is lost: %+v", v)
 						}
+					}
+					if s.EgressPrice != "" { // a change of another key must build on the stored settings
+						g.run("config", "set", "log.level=info")
+						wantWords(t, g.run("config", "show", "cost.egress_per_gib"), "site", s.EgressPrice)
 					}
 
 					// This version continues the release's logs and layers.
