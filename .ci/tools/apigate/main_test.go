@@ -26,6 +26,11 @@ func enterModule(t *testing.T, home, declared, without string) []byte {
 		sources["extent/alias.go"] = `package extent; import in "example.com/m/` + home + `"; type (Kind = in.Kind; Location = in.Location; Source = in.Source)`
 	}
 	delete(sources, without)
+	return enterSources(t, sources)
+}
+
+// enterSources changes to a new directory with the given files, and records its module.
+func enterSources(t *testing.T, sources map[string]string) []byte {
 	files := fstest.MapFS{}
 	for name, text := range sources {
 		files[name] = &fstest.MapFile{Data: []byte(text)}
