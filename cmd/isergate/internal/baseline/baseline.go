@@ -44,16 +44,20 @@ func (r Release) Path(name string) string { return filepath.Join("testdata", str
 func (r Release) Recording() bool { return os.Getenv("ISERGATE_RECORD") == string(r) }
 
 // Check fails the test for each line of the named records that current lacks. Additions are allowed.
+// A new record holds only the lines that the earlier ones lack.
 func Check(t *testing.T, name string, current []string) {
 	t.Helper()
+	recorded := map[string]bool{}
 	for _, r := range Releases() {
 		if r.Recording() {
 			lines := slices.Compact(slices.Sorted(slices.Values(current)))
+			lines = slices.DeleteFunc(lines, func(line string) bool { return recorded[line] })
 			if err := os.WriteFile(r.Path(name), []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}
 		for _, line := range r.Lines(t, name) {
+			recorded[line] = true
 			if !slices.Contains(current, line) {
 				t.Errorf("%s: removed or changed since the release: %s", r.Path(name), line)
 			}
@@ -71,5 +75,5 @@ func (r Release) Lines(t *testing.T, name string) []string {
 	} else if err != nil {
 		t.Fatal(err)
 	}
-	return strings.Split(strings.TrimSpace(string(text)), "\n")
+	return strings.FieldsFunc(strings.TrimSpace(string(text)), func(c rune) bool { return c == '\n' })
 }
