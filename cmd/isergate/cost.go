@@ -22,7 +22,7 @@ func (c *cli) cost() *cobra.Command {
 		Use: "cost [VOLUME]", Short: "Estimate the monthly cost of the object store, and how to lower it", Args: cobra.MaximumNArgs(1),
 		Long: `Estimate 30 days of storage, requests and egress, by volume and mirror, and by bucket and job. Storage is what the
 buckets hold now. Requests and egress are extrapolated from the last week of all nodes, or from as much of it as they
-have observed. One-time work, such as a verification, counts once. Set the prices in the "cost" section of the configuration.
+have observed. One-time work, such as a verification, counts once. Set the prices with "isergate config set cost.KEY=VALUE".
 
 Without VOLUME, also estimate the hosts' cache misses and their price with a read cache of two and four times the size.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
