@@ -38,7 +38,7 @@ var superseded = []struct {
 	{old: "volume label", use: "volume set --label"},
 	{old: "volume prefetch --no-wait", use: "volume prefetch --wait=false"},
 	{old: "volume release", use: "volume move --undo", flagHelp: "without NODE: let the cluster choose the owner again"},
-	{old: "volume rollback", use: "volume revert", note: "A [rollback](volumes.md#reverts-and-rollbacks) keeps no undo. Scoped tokens, and sites below format level 6, still need it."},
+	{old: "volume rollback", use: "volume revert", note: "A [rollback](glossary.md#similar-names) keeps no undo. Scoped tokens, and sites below format level 6, still need it."},
 }
 
 // lookUp splits a line such as "volume list --coverage" into its command and the name of its flag.
