@@ -1,6 +1,7 @@
 package storeterms
 
 // The sources were read on 2026-12-31, some as older copies. A provider's GB counts as a GiB.
+// They do not cover Hetzner's prices, Scaleway's allowance or most classes' minimum ages.
 
 const (
 	comparison2021 = "https://gist.github.com/peterwwillis/83a4636476f01852dc2b6703b78941e9"

@@ -40,10 +40,11 @@ func TestManualHasTheTable(t *testing.T) {
 	}
 	for _, p := range providers {
 		row := fmt.Sprintf("| %s | `%s` | %g | %g | %g | %g |", p.Name, p.domain, p.StoragePerGiB, p.PutPerThousand, p.GetPerThousand, p.EgressPerGiB)
-		for _, want := range append([]string{row, p.Basis}, p.Sources...) {
-			if !strings.Contains(string(manual), want) {
-				t.Errorf("the manual lacks %q", want)
-			}
+		if !strings.Contains(string(manual), row) {
+			t.Errorf("the manual lacks %q", row)
+		}
+		if p.Basis == "" || len(p.Sources) == 0 {
+			t.Errorf("%s has no basis or no sources, for which the manual refers to this table", p.Name)
 		}
 	}
 }

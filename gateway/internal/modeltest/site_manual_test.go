@@ -12,6 +12,7 @@ import (
 
 	jobs "github.com/isergate/isergate/internal/meter"
 	"github.com/isergate/isergate/internal/refsite"
+	"github.com/isergate/isergate/internal/storeterms"
 )
 
 const gib, tib = 1 << 30, 1 << 40
@@ -242,8 +243,8 @@ func (m measurements) sections(reads siteReads) map[string]string {
 	}
 	database := m.of(refsite.Database, largeDisk, onAWS)
 	backup := size * float64(slices.Max(database.ColdBytes)) / largeDisk
-	misses, _ := reads.ofSite(onAWS)
-	noncurrent, locks := m.ofLayout(onAWS, [2]terms{recommended})
+	amazon := m.smallSite(onAWS, reads, storeterms.Amazon)
+	r2 := m.smallSite(noEgress, reads, storeterms.OfEndpoint("https://account.r2.cloudflarestorage.com", false))
 	return map[string]string{
 		"reads": readsTable(), "misses": reads.table(),
 		"warming": fmt.Sprintf("Lists and warming add %.1f %% to the rest of the bill with egress fees, and %.1f %% without.\n",
@@ -252,12 +253,10 @@ func (m measurements) sections(reads siteReads) map[string]string {
 		"disks": table(disks...), "bill": table(bill...), "link": link,
 		"measured": table(measured...) + fmt.Sprintf("The first bucket holds the logging guest's objects of %.1f days at %d MiB, and of %.1f days at %d MiB.\n",
 			m.of(refsite.Logger, smallDisk, briefly).objectDays(), smallDisk>>20, m.of(refsite.Logger, largeDisk, briefly).objectDays(), largeDisk>>20),
-		"backup": fmt.Sprintf("Reading all disks once from a cold cache downloads up to %s, which costs %s with egress fees.\n", sizeText(backup), dollars(backup/gib*onAWS.prices.EgressPerGiB)),
-		"headline": fmt.Sprintf("The [reference site](docs/operate/reference-site.md) has %d disks of %s in all, with encryption, snapshots, history, Object Lock and a mirror.\n"+
-			"Extrapolated from simulations, its two buckets cost %s a month at the prices of Amazon S3, or %s without egress fees.\n"+
-			"The first figure includes %s for [cache misses](docs/operate/cost.md#cache-misses), and %s for locks and the versions that they keep.\n"+
-			"Busier hosts, or full scans inside guests, can cost far more.\n",
-			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress), monthly(misses, onAWS), monthly(locks.plus(1, noncurrent), onAWS)),
+		"backup":   fmt.Sprintf("Reading all disks once from a cold cache downloads up to %s, which costs %s with egress fees.\n", sizeText(backup), dollars(backup/gib*onAWS.prices.EgressPerGiB)),
+		"headline": smallHeadline(amazon, r2),
+		"small": smallTable(amazon, r2) + fmt.Sprintf("The bill grows with the data. With a mirror and Object Lock, %d disks of %s in all cost %s a month at Amazon S3, or %s without its egress fees.\n",
+			count, sizeText(size), monthly(paidTotal, onAWS), monthly(freeTotal, noEgress)),
 	}
 }
 
@@ -266,7 +265,7 @@ func TestManualHasTheReferenceSite(t *testing.T) {
 	sections := readMeasurements(t).sections(storedReads(t))
 	marked := regexp.MustCompile(`(?s)(<!-- site (\w+) begin -->\n).*?(<!-- site \w+ end -->)`)
 	used := map[string]bool{}
-	for _, page := range []string{"../../../README.md", "../../../docs/operate/reference-site.md"} {
+	for _, page := range []string{"../../../README.md", "../../../docs/operate/cost.md", "../../../internal/refsite/README.md"} {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
