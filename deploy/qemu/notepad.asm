@@ -1,4 +1,4 @@
-# A PC boot sector for the virtual machine tutorial, in GNU assembler syntax. It prints the note in
+# A PC boot sector for the tests of hypervisors, in GNU assembler syntax. It prints the note in
 # the disk's second sector on the serial port. Each line that it receives replaces the note, and an
 # empty line powers off.
 	.code16

@@ -102,7 +102,7 @@ func manualBlocks(t *testing.T, page string) []string {
 
 func TestHypervisorTutorial(t *testing.T) {
 	t.Parallel()
-	out := newVMHost(t, freeAddress(t)).run(strings.Join(manualBlocks(t, "start/virtual-machines.md"), "\n"))
+	out := newVMHost(t, freeAddress(t)).run(fileText(t, "testdata/vm-image.sh") + fileText(t, "testdata/vm-clones.sh"))
 	var got []string
 	for _, m := range regexp.MustCompile(`disk holds: (.*)|Images are (identical)`).FindAllStringSubmatch(out, -1) {
 		got = append(got, strings.Join(m[1:], ""))
@@ -126,7 +126,7 @@ func TestHypervisorLibvirtRecipe(t *testing.T) {
 	h := newVMHost(t, portal)
 	g := newGateway(t)
 	g.args[slices.Index(g.args, "--portal")+1] = portal
-	h.run(manualBlocks(t, "start/virtual-machines.md")[0])
+	h.run(fileText(t, "testdata/vm-image.sh"))
 	g.start().run("volume", "import", h.dir+"/vm-tutorial/golden.qcow2", "vm1", "--target", vms)
 	g.run("volume", "create", "data", "--size", "1GiB", "--target", vms)
 	g.run("acl", "add", vms, hypervisor)

@@ -15,7 +15,7 @@ import (
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
-// The commands run as written, apart from the ports. The test deletes the bucket in place of the AWS CLI.
+// The script runs as written, apart from the ports. The test deletes the bucket in place of the AWS CLI.
 func TestRecoveryTutorial(t *testing.T) {
 	testtier.Long.Only(t)
 	t.Parallel()
@@ -53,7 +53,7 @@ func TestRecoveryTutorial(t *testing.T) {
 			}
 		}
 	})
-	script := strings.Join(fenced(fileText(t, repoRoot+"/docs/start/recovery-tutorial.md"), "sh"), "\n")
+	script := fileText(t, "testdata/recovery.sh")
 	script = strings.NewReplacer("127.0.0.1:3260", freeAddress(t), "127.0.0.1:3261", freeAddress(t)).Replace(script)
 	out := runManual(t, dir, aws+script, env...)
 	t.Log(out)
