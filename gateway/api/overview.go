@@ -161,7 +161,7 @@ type Capacity struct {
 // Operation is the progress of long-running work. It stays listed for a minute after it ends.
 type Operation struct {
 	ID         string     `json:"id"`
-	Kind       string     `json:"kind"` // such as restore or prefetch; docs/reference/api.md lists them
+	Kind       string     `json:"kind"` // such as restore or prefetch; README.md lists them
 	Node       string     `json:"node"`
 	Volume     string     `json:"volume,omitempty"`
 	VolumeUUID string     `json:"volume_uuid,omitempty"`
