@@ -28,13 +28,12 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 		return err
 	}
 	for _, p := range []struct {
-		name    string
-		parts   Parts
-		summary func(*Report) section
+		name  string
+		parts Parts
 	}{
-		{"steady", Parts{Steady: o.Parts.Steady}, (*Report).steadySummary},
-		{"aged", Parts{Aged: o.Parts.Aged}, (*Report).agedSummary},
-		{"fleet", Parts{Fleet: o.Parts.Fleet}, (*Report).fleetSummary},
+		{"steady", Parts{Steady: o.Parts.Steady}},
+		{"aged", Parts{Aged: o.Parts.Aged}},
+		{"fleet", Parts{Fleet: o.Parts.Fleet}},
 	} {
 		if p.parts == (Parts{}) {
 			continue
@@ -45,7 +44,10 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 			err = errors.Join(err, r.text(stdout))
 		}
 		if err == nil {
-			err = errors.Join(replaceInFile(performancePage, r.sections()...), replaceInFile(readmePage, p.summary(r)))
+			err = replaceInFile(performancePage, r.sections()...)
+		}
+		if err == nil && p.parts.Steady {
+			err = replaceInFile(readmePage, r.steadySummary())
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("part %s is unfinished, repeat the command to continue: %w", p.name, err))

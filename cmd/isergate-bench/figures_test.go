@@ -59,9 +59,14 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !slices.Equal(measured, []string{"memory", "disk", "memory"}) {
 		t.Fatalf("measured %v: %v", measured, err)
 	}
-	for _, want := range []string{"read from memory | 32 |", "read from disk | 32 |", "777.0 s", "[50 GiB volume]", "7.77×"} {
+	for _, want := range []string{"read from memory | 32 |", "read from disk | 32 |"} {
 		if !strings.Contains(read(readmePage), want) {
 			t.Errorf("the README lacks %q", want)
+		}
+	}
+	for _, want := range []string{"777.0 s", "| 7.77 |"} {
+		if !strings.Contains(read(performancePage), want) {
+			t.Errorf("%s lacks %q", performancePage, want)
 		}
 	}
 	for _, mark := range []string{"bench variants", "bench serial"} {
