@@ -21,6 +21,7 @@ var (
 var historyPages = []string{
 	"compatibility.md", "operate/upgrading.md", "../CHANGELOG.md",
 	"reference/cli.md",   // generated from the help, which includes "isergate upgrade"
+	"develop/formats.md", // says which release and level writes each format
 	"develop/testing.md", // describes the tests of upgrades
 }
 

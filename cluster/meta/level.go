@@ -13,7 +13,7 @@ const (
 	// LevelFormat3 adds object format 3 and everything that depends on it. It cannot be undone, so
 	// it is used only once State.Level has been raised to it.
 	LevelFormat3 = 3
-	// LevelFormat4 adds the formats that docs/compatibility.md lists for level 4. Like LevelFormat3,
+	// LevelFormat4 adds the formats that docs/develop/formats.md lists for level 4. Like LevelFormat3,
 	// it is used only once State.Level has been raised to it.
 	LevelFormat4 = 4
 	// LevelFormat5 adds the formats listed for level 5, under the same rule.
