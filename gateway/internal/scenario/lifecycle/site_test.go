@@ -1,4 +1,5 @@
-package volume_test
+// Package lifecycle interrupts the creation, cloning, rollback and deletion of volumes on whole gateways.
+package lifecycle
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-package volume_test
+package lifecycle
 
 import (
 	"bytes"
