@@ -69,7 +69,9 @@ func urgentVolumesComeBackFirst(t *testing.T, server *s3test.Server) {
 		t.Fatal(err)
 	}
 	key, _ := newMasterKey(t)
-	g := newGatewayOn(t, server.URL("locked", "site"), smallCache, "--open").useKeys(key)
+	// The copy reads a part of each object, so their number must not depend on the speed of the import.
+	fullObjects := strings.Replace(smallCache, "object_age: 200ms", "object_age: 10m", 1)
+	g := newGatewayOn(t, server.URL("locked", "site"), fullObjects, "--open").useKeys(key)
 	g.env = server.Env()
 	g.start()
 	content := map[string]string{}
