@@ -220,6 +220,7 @@ func TestDifferingSettingsAreOneProblem(t *testing.T) {
 	RunWorld(t, 1, func(w *SimWorld) {
 		t, o := w.T, SharedKey
 		o.Bucket, o.Nodes = w.NewBucket("first"), 3
+		o.Configure = LongLease
 		site := w.NewSite("a", o)
 		n, same := site.Nodes[2], site.Nodes[2].Cfg
 		want := func(severity api.Severity, parts ...string) {

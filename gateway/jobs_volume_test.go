@@ -64,7 +64,7 @@ var volumeJobCases = jobCases{
 		return s.Obstruct("health")
 	},
 	"replica-cleanup": func(s *JobScene) func() {
-		s.Start(3, nil)
+		s.Start(3, LongLease)
 		d := WorldDisk(s.Node, api.CreateVolume{})
 		NoError(s.T, RetrySimulated(func() error { // or the write may miss the third node
 			v, err := s.Node.Client.Volume(s.T.Context(), "v")
@@ -124,7 +124,7 @@ var volumeJobCases = jobCases{
 func TestLostQuorumFailsNoVolumeJob(t *testing.T) {
 	RunWorld(t, 1, func(w *SimWorld) {
 		s := &JobScene{SimWorld: w}
-		c := s.Start(3, nil)
+		c := s.Start(3, LongLease)
 		s.Unmapped(WorldDisk(s.Node, api.CreateVolume{}))
 		NoError(w.T, c.DeleteVolume(w.T.Context(), "v", PurgeAfter(30*time.Second)))
 		NoError(w.T, ErrorOf(c.CreateVolume(w.T.Context(), api.CreateVolume{Name: "w", SizeBytes: 1 << 20})))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"sync"
 
 	"github.com/isergate/isergate/gateway/internal/seam"
 	"github.com/isergate/isergate/gateway/internal/standby"
@@ -23,7 +24,7 @@ func init() {
 			Monitor: n.monitor, Registry: n.registry, Service: n.service, Mirrors: n.mirrors,
 			Fleet: n.fleet, Engine: n.engine, Log: n.log, Jobs: n.jobs,
 			Clock: n.clock, Term: n.term, Repoint: n.repoint, Ledger: n.ledger,
-			Unready: n.unready, Unhealthy: n.unhealthy, RemoteHandler: n.servers.remoteHandler, Principal: n.servers.principal,
+			Unready: n.unready, Unhealthy: n.unhealthy, RemoteHandler: sync.OnceValue(n.servers.remoteHandler), Principal: n.servers.principal,
 		}, nil
 	}
 	seam.Examine = func(ctx context.Context, b objectstore.Bucket, k *volumelog.KeyRing, r *standby.Record) any {

@@ -37,6 +37,9 @@ func OwnNet(t testing.TB) string {
 	}
 }
 
+// LongLease makes minutes of simulated time cheaper, for a test that does not depend on the lease.
+func LongLease(c *config.Config) { c.Cluster.Lease = 15 * time.Second }
+
 // StartCluster starts the members of a cluster, which have one bucket. A test must call it within InSimulatedTime.
 func StartCluster(t testing.TB, members int, tune ...func(*config.Config)) (nodes []*Node, configs []config.Config) {
 	t.Helper()

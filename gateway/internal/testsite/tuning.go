@@ -16,6 +16,10 @@ func Main(m *testing.M) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400) // simulated sites have small heaps and make much garbage
 	}
+	// The post-quantum key exchange takes a fifth of each handshake. End-to-end tests keep it.
+	if err := os.Setenv("GODEBUG", "tlsmlkem=0,"+os.Getenv("GODEBUG")); err != nil {
+		panic(err)
+	}
 	m.Run()
 }
 

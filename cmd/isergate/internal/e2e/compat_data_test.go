@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
@@ -80,23 +79,8 @@ func (g *gatewayProcess) pack(archive string, parts ...string) {
 // unpackFixture prepares a gateway on parts of a fixture, or on all of it.
 func unpackFixture(t *testing.T, archive string, parts ...string) *gatewayProcess {
 	g := newFixtureGateway(t)
-	must(t, "tar", append([]string{"-xf", sparseArchive(t, archive), "--no-same-owner", "-C", g.dir}, parts...)...)
+	must(t, "tar", append([]string{"-xf", archive, "--no-same-owner", "-C", g.dir}, parts...)...)
 	return g
-}
-
-var sparseArchives sync.Mutex
-
-// sparseArchive repacks a fixture once per run, with holes for the zeros that fill its journals.
-func sparseArchive(t *testing.T, archive string) string {
-	sparseArchives.Lock()
-	defer sparseArchives.Unlock()
-	path := filepath.Join(filepath.Dir(binary), strings.ReplaceAll(archive, "/", "-")+".tar")
-	if _, err := os.Stat(path); err != nil {
-		must(t, "sh", "-ec", `tar -xJf "$1" --no-same-owner -C "$2"; cd "$2"
-			find . -type f -size +1M -print0 | xargs -0n1 fallocate --dig-holes
-			tar --sparse --remove-files -cf "$3" $(ls -A)`, "sh", archive, t.TempDir(), path)
-	}
-	return path
 }
 
 // The data directories and buckets of the first release open with all their data and settings.

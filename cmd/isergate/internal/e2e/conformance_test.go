@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -244,9 +243,14 @@ func suiteTests(t *testing.T) map[string][]string {
 	return families
 }
 
-// Before and after the test the tool works for itself: it probes the device, clears reservations. Only what is
-// between these two belongs to the test.
-var suiteBody = regexp.MustCompile(`(?ms)^  Test: \S+ \.\.\.(.*?)(passed|FAILED)    Send PRIN`)
+// suiteBody returns a test's own output. Before it the tool probes the device, and after it the tool
+// clears reservations. A regular expression would take seconds for these megabytes.
+func suiteBody(text string) (body string, succeeded bool) {
+	_, text, _ = strings.Cut(text, "\n  Test: ")
+	_, text, _ = strings.Cut(text, " ...")
+	body, _, succeeded = strings.Cut(text, "passed    Send PRIN")
+	return body, succeeded && !strings.Contains(body, "FAILED    Send PRIN")
+}
 
 // suiteTest runs one test, and returns what it printed.
 func suiteTest(t *testing.T, env []string, name string, urls []string) (outcome, string) {
@@ -265,16 +269,14 @@ func suiteTest(t *testing.T, env []string, name string, urls []string) (outcome,
 	cmd.Stdout, cmd.Stderr = out, out
 	err = cmd.Run()
 	text := fileText(t, out.Name())
-	m := suiteBody.FindStringSubmatch(text)
+	body, succeeded := suiteBody(text)
 	switch {
-	case err != nil || m == nil:
+	case err != nil || !succeeded:
 		return failed, fmt.Sprintf("%s%v", text, err)
-	case m[2] == "FAILED":
-		return failed, text
-	case strings.TrimSpace(m[1]) == "": // nothing was sent
+	case strings.TrimSpace(body) == "": // nothing was sent
 		return skipped, "silent"
 	}
-	for line := range strings.Lines(m[1]) {
+	for line := range strings.Lines(body) {
 		if strings.Contains(line, "[SKIPPED]") && !strings.Contains(line, "Skipping assert") {
 			return skipped, line
 		}

@@ -28,7 +28,7 @@ func TestDashboardJobs(t *testing.T) {
 	oldKey, _ := newMasterKey(t)
 	g := newFixtureGateway(t).useKeys(oldKey)
 	g.args = append(g.args, "--dashboard", "127.0.0.1:0")
-	must(t, "tar", "-xf", sparseArchive(t, baseline.First.Path("standalone.tar.xz")), "--no-same-owner", "-C", g.dir)
+	must(t, "tar", "-xf", baseline.First.Path("standalone.tar.xz"), "--no-same-owner", "-C", g.dir)
 	g.start().awaitState("v", "available")
 
 	var held func() // ends the session that "hold" has opened

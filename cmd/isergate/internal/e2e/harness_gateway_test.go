@@ -206,11 +206,12 @@ func (g *gatewayProcess) callAPI(method, path, body string) (status int, reply s
 		g.t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
+	var text strings.Builder
+	text.Grow(int(max(0, resp.ContentLength))) // a reply can be a whole image
+	if _, err := io.Copy(&text, resp.Body); err != nil {
 		g.t.Fatal(err)
 	}
-	return resp.StatusCode, string(text)
+	return resp.StatusCode, text.String()
 }
 
 // get decodes the reply of an API call that has to succeed.

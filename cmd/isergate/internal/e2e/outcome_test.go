@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/oracle"
@@ -134,6 +136,9 @@ func startQEMUWriter(t *testing.T, url string, seed uint64) (stop func() (int, s
 	cmd := exec.CommandContext(t.Context(), "qemu-io", "-f", "raw", "-t", "none", "-d", "unmap", url)
 	cmd.Stdout, cmd.Stderr = &out, &out
 	stdin, err := cmd.StdinPipe()
+	if err == nil { // a pipe of the usual size would leave 60 batches to run after the last fault
+		_, err = unix.FcntlInt(stdin.(*os.File).Fd(), unix.F_SETPIPE_SZ, 4096)
+	}
 	if err == nil {
 		err = cmd.Start()
 	}

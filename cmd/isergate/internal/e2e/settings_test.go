@@ -42,7 +42,7 @@ func TestSettingsChangeUnderLoadWithANodeDown(t *testing.T) {
 	c.create()
 	_, rng := crashRounds(t, 1)
 	g, down, h := c.all[0], c.all[2], newHistory(t, rng)
-	c.rest = 20 * time.Millisecond
+	c.rest = 100 * time.Millisecond
 	c.through(h, rng, func() {
 		down.stop()
 		g.fails(exitUsage, "nothing was changed", "config", "set", "cost.egress_per_gib=1", "--s3-credentials", g.s3KeyFile(store.AccessKey, "mistyped"))

@@ -24,7 +24,7 @@ func TestFinalizeReleasedData(t *testing.T) {
 	for _, kind := range []string{"standalone", "cluster"} {
 		t.Run(kind, func(t *testing.T) {
 			g := newFixtureGateway(t)
-			must(t, "tar", "-xf", sparseArchive(t, baseline.First.Path(kind+".tar.xz")), "--no-same-owner", "-C", g.dir)
+			must(t, "tar", "-xf", baseline.First.Path(kind+".tar.xz"), "--no-same-owner", "-C", g.dir)
 			g.start().awaitState("v", "available")
 			g.home = "file://" + g.dir + "/bucket"
 			wantWords(t, g.run("status"), "not finalized")
