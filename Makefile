@@ -2,16 +2,17 @@
 # make build-verbs  the same with support for RDMA adapters; needs gcc and the headers of rdma-core
 # make dist    debs, rpms and tarballs for ARCHES="amd64 arm64", and the platform drivers, in dist/
 # make check   lint and the fast tests; needs no root, packages or guest
-# make test    installs what it needs (Debian, Ubuntu), then runs package tests, simulations and the real binary
-# make test-smoke  a short sample of test-system; .ci/run adds it to test and lint
+# make test    installs what it needs (Debian, Ubuntu), then tests every package, two simulated sites and the real binary
+# make test-rest   the other default tests: scenarios, further seeds, slow tests and most end-to-end tests
+# make test-smoke  a short sample of test-system; .ci/run runs test, test-rest, lint and this
 # make test-system  as root, installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and the tools in .ci
 # make docs    regenerates docs/reference/cli.md from the help text
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
-# make qualify  every tier whose inputs have changed, with one table; PARTS="test fuzz" repeats parts
+# make qualify  the long tests that a release needs, with one table; PARTS="models fuzz" runs other parts
 # make test-race  all fast tests under the race detector
-# make test-race-sites  only the gateway package, with its simulated sites, under the race detector
+# make test-race-sites  only the scenarios and simulated sites under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   I/O beside Ceph, tgt and the last release, in about 15 minutes; BENCHFLAGS=-help lists the options
@@ -29,7 +30,7 @@ export CGO_ENABLED := 0
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
 .PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
-.PHONY: test-smoke test-race-sites
+.PHONY: test-rest ci-rest test-smoke test-race-sites
 .PHONY: install-quick test-system test-long test-lab test-models test-releases test-soak test-race qualify
 
 build:
@@ -42,16 +43,27 @@ dist:
 	rm -rf dist
 	deploy/dist
 
+LINT_STEPS := lint api tools lint-system
+REST_STEPS := e2e scenarios slow seeds programs
+SMOKE_STEPS := race-core kernel smoke web drivers
+
 check:
-	.ci/test short lint api tools lint-system
+	.ci/test compile short $(LINT_STEPS)
 
 # A missing initiator or S3 server is a failure here. The longest steps start first.
 test: install-quick
-	ISERGATE_REQUIRE_ALL=1 .ci/test unit e2e disk
+	ISERGATE_REQUIRE_ALL=1 .ci/test compile unit main disk site
+
+test-rest: install-quick
+	ISERGATE_REQUIRE_ALL=1 .ci/test compile $(REST_STEPS)
 
 test-smoke:
 	.ci/install smoke
-	ISERGATE_REQUIRE_ALL=1 .ci/test race-core kernel smoke web drivers
+	ISERGATE_REQUIRE_ALL=1 .ci/test $(SMOKE_STEPS)
+
+# For .ci/run. In one call, no core idles between the three groups. lint uses the time that e2e leaves.
+ci-rest:
+	.ci/test e2e lint $(filter-out e2e lint,$(SMOKE_STEPS) $(REST_STEPS) $(LINT_STEPS))
 
 SYSTEM_STEPS := system race guest race-e2e bench web drivers lint-system
 test-system: install
@@ -76,10 +88,10 @@ install:
 	.ci/install
 
 lint:
-	.ci/test lint api tools lint-system
+	.ci/test $(LINT_STEPS)
 
 unit:
-	ISERGATE_REQUIRE_ALL=1 .ci/test e2e unit system guest
+	ISERGATE_REQUIRE_ALL=1 .ci/test compile unit main disk site $(REST_STEPS) system guest
 
 race:
 	.ci/test race race-e2e
