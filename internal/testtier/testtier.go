@@ -1,4 +1,4 @@
-// Package testtier lets a test declare that it, or a longer form of it, runs outside "make test".
+// Package testtier lets a test declare that it, or a longer form of it, does not run by default.
 //
 // A test belongs to each tier that it names, directly or through a helper in its package. The make
 // targets find these tests with .ci/tiers.
