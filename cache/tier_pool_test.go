@@ -249,6 +249,8 @@ func TestPoolLeavesAFullDisk(t *testing.T) {
 func TestOnlyHeavyWritersWaitForASpare(t *testing.T) {
 	withPool(t, 10<<20, nil, func(t *testing.T, r *poolRig) {
 		n := r.neighbour(1 << 20)
+		// A writer is heavy by its dirty data, so uploads must not keep up with each write.
+		r.bucket.putDelay.Store(int64(time.Microsecond))
 		r.setFault(func(op vfs.Op, _ string) error {
 			if op == vfs.OpSync {
 				time.Sleep(400 * time.Millisecond)

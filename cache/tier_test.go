@@ -61,6 +61,13 @@ type distantBucket struct {
 	gets    atomic.Int64
 	headers atomic.Bool                                              // GETs of headers count too
 	delay   atomic.Pointer[func(get int64, bytes int) time.Duration] // nil: roundTrip
+
+	putDelay atomic.Int64 // in nanoseconds
+}
+
+func (b *distantBucket) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	time.Sleep(time.Duration(b.putDelay.Load()))
+	return b.Bucket.PutIfAbsent(ctx, key, body)
 }
 
 func (b *distantBucket) setDelay(f func(get int64, bytes int) time.Duration) { b.delay.Store(&f) }
