@@ -7,7 +7,7 @@
 # make test-smoke  a short sample of test-system; .ci/run runs test, test-rest, lint and this
 # make test-system  as root, installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
 # make lint    formatting, go.mod, vet, staticcheck, the released Go API, and the tools in .ci
-# make docs    regenerates docs/reference/cli.md from the help text
+# make docs    regenerates the lists of commands, routes and volume settings
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
 # make qualify  the long tests that a release needs, with one table; PARTS="models fuzz" runs other parts

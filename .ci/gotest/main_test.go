@@ -16,6 +16,7 @@ func TestOutputAndVerdict(t *testing.T) {
 		"-run TestPanics":              `panic: elsewhere.*exit status 1$`,
 		"-run TestMoved":               `no test was selected`,
 		"-run ^(TestPasses|TestGone)$": `have no TestGone:`,
+		"-run ^(TestFails)$ -run=Pass": `<nil>$`,
 		"-run TestPasses ./missing":    `directory not found.*exit status 1$`,
 	} {
 		var out strings.Builder

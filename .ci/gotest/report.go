@@ -43,6 +43,8 @@ func newReport(args []string, out io.Writer) *report {
 			r.verbose = true
 		case arg == "." || strings.HasPrefix(arg, "./"):
 			r.packages[arg] = true
+		case strings.HasPrefix(arg, "-run") || strings.HasPrefix(arg, "-skip"):
+			r.named = nil // a later flag replaces or narrows the list
 		case i > 0 && args[i-1] == "-run":
 			if m := listOfNames.FindStringSubmatch(arg); m != nil {
 				r.named = strings.Split(m[1], "|")
@@ -132,7 +134,7 @@ func (r *report) printf(format string, args ...any) {
 func (r *report) checkSelection() error {
 	missing := slices.DeleteFunc(r.named, func(name string) bool { return r.started[name] })
 	if len(missing) > 0 {
-		return fmt.Errorf("these packages have no %s: correct the list of tests", strings.Join(missing, ", "))
+		return fmt.Errorf("these packages have no %s: correct the name, probably in .ci/lists", strings.Join(missing, ", "))
 	}
 	if len(r.started) == 0 {
 		return errors.New("no test was selected: check the pattern and the packages")
