@@ -169,18 +169,7 @@ func (m *Member) prolongLocked(l Lease) {
 		return
 	}
 	m.lease.Store(&l)
-	if least, known := m.LeastMargin(); !held.From.IsZero() && (!known || held.Left(now) < least) {
-		m.margin.Store(new(held.Left(now)))
-	}
-}
-
-// LeastMargin returns the least time that was left of the node's lease when it was renewed or
-// extended. It is negative if the lease has lapsed, and unknown before the second renewal.
-func (m *Member) LeastMargin() (margin time.Duration, known bool) {
-	if least := m.margin.Load(); least != nil {
-		return *least, true
-	}
-	return 0, false
+	m.noteRenewal(now, held)
 }
 
 func (m *Member) wantsWitness(s *meta.State) bool {
