@@ -40,6 +40,7 @@ type replayed struct {
 	standing *Standing
 	owner    uuid.UUID // of the newest fence record
 	ended    uint64    // epoch of the newest end record
+	commit   LSN       // the highest commit point that a record carries, within the log
 }
 
 // flagLost in a fence: acknowledged writes were lost, and no flush has said so yet.
@@ -83,6 +84,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 			*r = replayed{}
 		}
 		r.stands(n.Standing, loc.Segment)
+		r.commit = max(r.commit, commitPointOf(&rec))
 		r.generation = max(r.generation, n.Generation)
 		return nil
 	case n.Barrier:
@@ -113,6 +115,7 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 		r.damage = fmt.Errorf("the journal holds LSN %d of volume %s after LSN %d: %w", lsn, id, r.last, ErrDamaged)
 	}
 	r.last, r.epoch = lsn, max(r.epoch, rec.Epoch)
+	r.commit = max(r.commit, commitPointOf(&rec))
 	rec.Note = nil
 	at := time.Unix(0, rec.Time)
 	if rec.Kind == journal.KindNote {
@@ -137,7 +140,9 @@ func (e *Engine) replay(rec journal.Record, loc journal.Location) error {
 func (r *replayed) stands(s *Standing, segment uint64) {
 	if r.standing != nil && r.standing.Incarnation != s.Incarnation || s.End > r.last {
 		r.recs, r.owner, r.fences = destage.Replayed{}, uuid.Nil, nil // the home map knows who came later
+		r.commit = 0
 	}
+	r.commit = min(r.commit, s.End)
 	r.recs.Truncate(uint64(s.End))
 	r.fences = r.fences.upTo(s.End)
 	r.seen, r.last, r.epoch, r.standing = true, s.End, s.BaseEpoch, s

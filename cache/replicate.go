@@ -71,8 +71,9 @@ type Standing struct {
 
 // Held is what a node's journal has of a volume when it is opened: the newest standing, zero if there is none, and the records behind its Base, which follow each other.
 type Held struct {
-	Standing Standing
-	Records  []HeldRecord
+	Standing    Standing
+	Records     []HeldRecord
+	CommitPoint LSN // the records up to here are known to be committed; later ones may be too
 }
 
 // HeldRecord describes a record for a Replicator, as its Entry did.
@@ -183,7 +184,7 @@ func (e *Engine) remnant(id uuid.UUID) (x Remnant, err error) {
 // held is what a Replicator has to know of what the journal holds. A volume that was this node's alone until now has no standing: its journal's incarnation is its own then.
 func (r *replayed) held(home LSN, incarnation [16]byte) (h Held) {
 	if r.standing != nil {
-		h.Standing = *r.standing
+		h.Standing, h.CommitPoint = *r.standing, r.commit
 	} else if r.seen || home > 0 {
 		end := max(home, r.last)
 		if r.recs.Len() > 0 {

@@ -87,6 +87,7 @@ type Volume struct {
 	endedEpoch  uint64             // guarded by mu: of the newest end record
 	history     logHistory         // guarded by mu
 	inFlight    inFlight
+	commitPoint atomic.Uint64             // see Replica.SetCommitPoint
 	committed   mark                      // synced on every in-sync replica; see quorum.go
 	shortfall   atomic.Pointer[shortfall] // nil while enough replicas are in sync
 	uncommitted uncommitted

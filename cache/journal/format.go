@@ -166,6 +166,7 @@ func putRecord(b []byte, r *Record, block uint32) {
 	le.PutUint64(b[40:], r.Offset)
 	le.PutUint64(b[48:], r.Length)
 	le.PutUint32(b[56:], r.PayloadBytes)
+	le.PutUint32(b[60:], r.CommitLag)
 }
 
 // record decodes record i of an intact region.
@@ -184,6 +185,7 @@ func getRecord(b []byte) (r Record, block uint32) {
 	r.Offset = le.Uint64(b[40:])
 	r.Length = le.Uint64(b[48:])
 	r.PayloadBytes = le.Uint32(b[56:])
+	r.CommitLag = le.Uint32(b[60:])
 	return r, block
 }
 

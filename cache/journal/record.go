@@ -50,7 +50,8 @@ type Record struct {
 	Volume       [16]byte
 	Epoch, LSN   uint64
 	Kind         Kind
-	Flags        uint8 // the engine's
+	Flags        uint8  // the engine's
+	CommitLag    uint32 // the engine's; not part of Digest, and 0 in records of releases up to 0.6.0
 	Offset       uint64
 	Length       uint64 // bytes of the volume
 	PayloadBytes uint32

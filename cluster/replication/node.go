@@ -54,6 +54,7 @@ type Node struct {
 	unsynced  []written // ends of the log whose writes are not
 	synced    LSN       // the journal has synced the log up to here
 	committed LSN       // known to be committed: it is never cut
+	recalled  LSN       // see RecallCommitPoint
 
 	verify verification
 	floor  Epoch // a promise that is not in the journal: a restarted node takes it from the configuration

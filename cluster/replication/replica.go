@@ -68,7 +68,7 @@ func (n *Node) connect() {
 		if n.cfg.Version != 0 {
 			n.verify.pending = true // an earlier disk can arrive at an incarnation that was admitted before
 		}
-		n.unsynced, n.synced, n.committed = n.unsynced[:0], 0, 0
+		n.unsynced, n.synced, n.committed, n.recalled = n.unsynced[:0], 0, 0, 0
 		n.stand()
 		n.load = load{phase: emptying, mark: n.mark}
 		return
@@ -81,7 +81,7 @@ func (n *Node) connect() {
 	case at < log.End():
 		n.out.Cut = n.cutFor(r.hello.Epoch)
 		log.cut(at)
-		n.synced = min(n.synced, at)
+		n.synced, n.recalled = min(n.synced, at), min(n.recalled, at)
 		for i := range n.unsynced {
 			n.unsynced[i].lsn = min(n.unsynced[i].lsn, at)
 		}

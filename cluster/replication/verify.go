@@ -37,6 +37,8 @@ func (n *Node) tail() Tail {
 type Cut struct {
 	Tail Tail  // of the log before
 	For  Epoch // of the owner that it follows
+	// Committed is the last record that is known to be committed. Later ones may have been too.
+	Committed Tail
 	// SameData lists the earlier records that only fence records follow. A log that ends at one of
 	// them lacks no write.
 	SameData []Tail
@@ -45,11 +47,19 @@ type Cut struct {
 // cutFor describes the log before it is cut for the owner of an epoch.
 func (n *Node) cutFor(e Epoch) Cut {
 	c, log := Cut{Tail: n.tail(), For: e}, &n.state.Log
+	c.Committed = Tail{log.epoch(n.CommitPoint()), n.CommitPoint()}
 	for at := log.End(); log.isFence(at); at-- {
 		c.SameData = append(c.SameData, Tail{log.epoch(at - 1), at - 1})
 	}
 	return c
 }
+
+// RecallCommitPoint is called after Restarted, with the last CommitPoint that reached the journal. It
+// only serves as evidence in a Cut. Unlike a commit of this process, it does not prevent that cut.
+func (n *Node) RecallCommitPoint(lsn LSN) { n.recalled = min(lsn, n.state.Log.End()) }
+
+// CommitPoint is Committed, or what the node knew before its restart if that is more.
+func (n *Node) CommitPoint() LSN { return max(n.committed, n.recalled) }
 
 // UnverifiedStart describes an owner that goes on although too few in-sync peers have confirmed its
 // log. Its JSON is a stored format.

@@ -205,6 +205,7 @@ func (r *Replicator) Open(id uuid.UUID, replica Replica, held cache.Held) *Volum
 	v := newVolume(r, id, replica, held)
 	if v.node != nil {
 		v.node.Restarted()
+		v.node.RecallCommitPoint(replication.LSN(held.CommitPoint))
 	}
 	r.mu.Lock()
 	if v.closed = r.closed; !v.closed {

@@ -47,6 +47,7 @@ type Volume struct {
 	committed replication.LSN   // that it was told in this epoch
 	object    replication.LSN   // that it was told
 	copies    copies
+	journaled journaledCommit
 	halted    bool
 	lapsed    bool // the replica was told that the lease has run out
 
@@ -77,6 +78,7 @@ func newVolume(r *Replicator, id uuid.UUID, replica Replica, held cache.Held) *V
 	v.stream = streamOf(id, r.opt.Streams)
 	v.left.L = &v.mu
 	v.copies.counter, _ = replica.(copyCounter)
+	v.journaled.keeper, _ = replica.(commitKeeper)
 	if s := stateOf(&held); s.Incarnation != (replication.Incarnation{}) {
 		v.begin(s)
 	}
@@ -334,6 +336,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 	}
 	v.failIfDeleted()
 	v.sendQueries()
+	v.saveCommitPoint()
 	if v.epoch != 0 {
 		v.node.Stored(replication.LSN(v.replica.Stored()))
 	}
@@ -358,7 +361,7 @@ func (v *Volume) visit(x *round) (moves bool) {
 // idle reports whether the volume needs no visit until an event, or a change of its records.
 func (v *Volume) idle() bool {
 	c := v.config
-	if c == nil || v.askAt != 0 || !v.node.Idle() {
+	if c == nil || v.askAt != 0 || !v.node.Idle() || v.owesCommitPoint() {
 		return false
 	}
 	stays := c.Wanted == uuid.Nil && v.heir == uuid.Nil && !v.retires && v.renews != v.epoch && !v.mustEnd()
@@ -568,6 +571,9 @@ func (v *Volume) work(now time.Time) { v.journaling(now, nil, false) }
 func (v *Volume) journaling(now time.Time, received []replication.Record, mayLead bool) (lead journal.Lead) {
 	r := v.node.Ready()
 	if v.broken == nil {
+		if len(r.Writes) > 0 {
+			v.stampCommitPoint()
+		}
 		for i := range r.Writes {
 			w := &r.Writes[i]
 			var err error

@@ -117,16 +117,41 @@ func (w *lossWatch) judgeCuts() {
 	defer w.mu.Unlock()
 	w.cuts = slices.DeleteFunc(w.cuts, func(cut replication.Cut) bool {
 		c := w.m.Raft.State().Configuration(w.volume) // first: a start is recorded before its epoch
-		for _, start := range w.starts() {
-			if slices.Contains(cut.SameData, start.Tail) {
-				continue
-			}
-			if start.Lacks(cut.Tail) {
-				w.local.ReportCut(fmt.Sprintf("the volume continued from LSN %d while node %s was absent, which held writes up to LSN %d: "+
-					"they had been acknowledged if another node started from an earlier disk", start.Tail.LSN, w.m.Raft.ID(), cut.Tail.LSN))
-				return true
-			}
+		causes := slices.DeleteFunc(w.starts(), func(start replication.UnverifiedStart) bool {
+			return !start.Lacks(cut.Tail) || slices.Contains(cut.SameData, start.Tail)
+		})
+		if len(causes) == 0 {
+			return c == nil || c.Epoch >= uint64(cut.For)
 		}
-		return c == nil || c.Epoch >= uint64(cut.For)
+		w.report(cut, causes)
+		return true
 	})
+}
+
+// report opens writes_lost if there is evidence that one of the starts has lost acknowledged writes.
+// Otherwise it warns: an ordinary power cut also leaves records that only one node has, and a node
+// cannot tell them from the last writes that were acknowledged.
+func (w *lossWatch) report(cut replication.Cut, starts []replication.UnverifiedStart) {
+	v := w.m.Raft.State().Volume(w.volume)
+	if v == nil {
+		return
+	}
+	describe := func(start replication.UnverifiedStart) string {
+		return fmt.Sprintf("volume %s continued from LSN %d while node %s was absent, which held writes up to LSN %d",
+			v.Name, start.Tail.LSN, w.m.Raft.ID(), cut.Tail.LSN)
+	}
+	for _, start := range starts {
+		if start.Lacks(cut.Committed) {
+			w.local.ReportCut(fmt.Sprintf("%s: they were committed up to LSN %d at least, so another node has started from an earlier disk",
+				describe(start), cut.Committed.LSN))
+			return
+		}
+	}
+	if v.Policy.Effective(v.WriteThrough).Ack == cache.Memory {
+		w.local.ReportCut(describe(starts[0]) + ": they were acknowledged at memory")
+		return
+	}
+	w.m.opt.Events.Emit("warning", "unconfirmed_writes_discarded", w.volume, describe(starts[0])+
+		": they are discarded, and are not known to have been acknowledged. That is normal after a shutdown or power cut. "+
+		"If a node was started from a snapshot or backup, or its disk loses synced writes, follow the runbook for writes_lost")
 }

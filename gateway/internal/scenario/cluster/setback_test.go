@@ -129,6 +129,7 @@ func TestUnverifiedStartReportsALoss(t *testing.T) {
 				restore := site.BackUp(JournalDisk, nodes[:Either(c.setBack, 1, 0)]...)
 				if !c.idle {
 					d.MustFill('b')
+					time.Sleep(2 * time.Second) // the journals record its commit; unverified_test.go has earlier crashes
 				}
 				if c.newEpoch {
 					site.Crash()
