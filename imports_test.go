@@ -39,6 +39,8 @@ var (
 	meter = []string{"internal/meter"}
 	// The tests of gateway and of cmd both start gateways, with a configuration and an API client.
 	sitetest = []string{"internal/sitetest"}
+	// The command init and the gateway's simulation both need the settings of a new site.
+	initconfig = []string{"internal/initconfig"}
 )
 
 // testsite is the harness of the gateway's tests. Like a test file, it may import anything.
@@ -47,8 +49,8 @@ const testsite = "gateway/internal/testsite"
 var rules = []rule{
 	{
 		From:   []string{"internal/..."},
-		Except: slices.Concat(meter, sitetest),
-		Never:  slices.Concat(meter, sitetest, []string{"cache/...", "cluster/...", "cmd/...", "gateway/...", "iser/...", "objectstore/..."}),
+		Except: slices.Concat(meter, sitetest, initconfig),
+		Never:  slices.Concat(meter, sitetest, initconfig, []string{"cache/...", "cluster/...", "cmd/...", "gateway/...", "iser/...", "objectstore/..."}),
 		Why:    "internal is below every tree",
 	},
 	{
@@ -62,7 +64,7 @@ var rules = []rule{
 		Why:   "imports point downwards",
 	},
 	{
-		From:  slices.Concat(sitetest, []string{"cmd/isergate/internal/exercise"}),
+		From:  slices.Concat(sitetest, initconfig, []string{"cmd/isergate/internal/exercise"}),
 		Never: slices.Concat(meter, []string{"cache/...", "cluster/...", "gateway", "objectstore/..."}),
 		Why:   "these use a gateway as any client does",
 	},

@@ -106,7 +106,7 @@ func (s *setup) document() (text []byte, settings config.Config, _ error) {
 	s.describeNode(d)
 	s.nameSecrets(d)
 	s.closeWitness(d)
-	s.choosePrices(d)
+	s.chooseSiteSettings(d)
 	if err := s.apply(d); err != nil {
 		return nil, settings, err
 	}
@@ -161,10 +161,6 @@ func (s *setup) describeNode(d *sitesetup.Document) {
 		d.Set(listener+".tls_key", s.path("api.key"))
 	}
 	d.Set("dashboard.loopback", "true")
-	if s.origin == "" {
-		d.Set("metrics.no_volume_histograms", "true")
-		d.Set("cluster.lease", config.InitLease.String())
-	}
 	if s.isWitness() {
 		d.Set("cluster.witness", "true")
 	}
