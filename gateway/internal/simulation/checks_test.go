@@ -193,6 +193,7 @@ func (s *simulation) finish() {
 		}
 	}
 	s.setBackNodes()
+	s.watchesAlarms = false // disasters follow
 	if s.checkBuckets(); s.seed%theftEvery != theftSeed || !s.stealToken() {
 		s.setBackSite()
 		s.rebuild()

@@ -74,30 +74,72 @@ func (t simTurn) siteExcuse() (excuse string) {
 	return excuse
 }
 
-func (t simTurn) problemExcuse(p api.Problem) string {
-	ofVolumes := func(excuse func(simTurn) string) string {
-		for _, t.c = range t.site.copies {
-			if named := len(p.Volumes) == 0 || slices.Contains(p.Volumes, t.c.listed.Name); named && excuse(t) != "" {
-				return excuse(t)
-			}
+// excuseOfAll returns an excuse only if a problem names volumes, and each of them has one.
+func (t simTurn) excuseOfAll(p api.Problem, excuse func(simTurn) string) (found string) {
+	for _, name := range p.Volumes {
+		i := slices.IndexFunc(t.site.copies, func(c *modelCopy) bool { return c.listed.Name == name })
+		if i < 0 {
+			return ""
 		}
-		return ""
+		t.c = t.site.copies[i]
+		found = excuse(t)
+		if found == "" {
+			return ""
+		}
 	}
+	return found
+}
+
+// excuseOfAny returns the first excuse among the volumes that may cause a problem.
+func (t simTurn) excuseOfAny(excuse func(simTurn) string, mayCause func(*modelCopy) bool) (found string) {
+	for _, t.c = range Those(t.site.copies, mayCause) {
+		found = cmp.Or(found, excuse(t))
+	}
+	return found
+}
+
+func (t simTurn) hasMappedSnapshot(c *modelCopy) bool {
+	return slices.ContainsFunc(t.site.state.Targets, func(x catalog.Target) bool {
+		return slices.ContainsFunc(x.LUNs, func(l catalog.LUN) bool { return l.IsSnapshot() && l.Volume.String() == c.id })
+	})
+}
+
+// lossExcuse says why a site may report that a volume has lost writes.
+func (t simTurn) lossExcuse() string {
+	switch {
+	case t.recommended:
+		return ""
+	case !t.c.created.After(t.site.promoted): // the report outlives a deletion and a restore
+		return "a promotion"
+	case t.isCluster() && t.c.listed.Policy.Ack == "local":
+		return "a failover below quorum"
+	case t.c.damaged:
+		return "damaged in its bucket"
+	}
+	return ""
+}
+
+func (t simTurn) problemExcuse(p api.Problem) string {
 	role := t.site.state.Standby
+	isOfSwitchOver := p.ID == "volume_not_served:standby" || p.ID == "volume_not_served:handover"
 	livesInMirror := func(c *modelCopy) bool {
 		return slices.ContainsFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return !m.Switched && m.URL == c.bucket.url })
 	}
 	switch {
 	case p.Code == api.ProblemTooFewCopies && !t.isCluster():
 		return "a founder without peers"
-	case p.ID == "volume_not_served:handover" && t.follows():
+	case p.ID == "volume_not_served:handover" && t.follows(), isOfSwitchOver && role.Role.Changing():
 		return "an unfinished switch-over"
+	case p.ID == "volume_not_served:snapshot":
+		return t.excuseOfAny(simTurn.snapshotExcuse, t.hasMappedSnapshot)
+	case p.ID == "node_impaired:node_not_joined": // a fenced volume gets no new replica
+		return t.excuseOfAny(simTurn.volumeExcuse, (*modelCopy).mayFail)
 	case p.ID == "mirror_behind:site:promoted" && role.URL != "":
 		return "promoted without a mirror"
 	case strings.HasSuffix(p.ID, ":unmirrored") && slices.ContainsFunc(t.site.copies, livesInMirror):
 		return "restored in the mirror"
 	case p.ID == "bucket_damaged:snapshots":
-		return ofVolumes(simTurn.snapshotExcuse)
+		return t.excuseOfAll(p, simTurn.snapshotExcuse)
 	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesUncopyableOrphan(p):
 		return "deleted, and damaged in its bucket or forked in the mirror"
 	}
@@ -106,10 +148,16 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return Either(role.Role != "", "depends on another site", "")
 	case api.ProblemPurgeSuspended:
 		return "a purge awaits confirmation"
+	case api.ProblemScheduleFailing: // it names all volumes of the schedule
+		return t.excuseOfAny(simTurn.volumeExcuse, func(c *modelCopy) bool { return slices.Contains(p.Volumes, c.listed.Name) })
+	case api.ProblemJobFailing:
+		if len(p.Volumes) == 0 {
+			return t.excuseOfAny(simTurn.volumeExcuse, func(c *modelCopy) bool { return strings.Contains(p.Detail, c.id) })
+		}
 	case api.ProblemMirrorBehind, api.ProblemMirrorDiverged, api.ProblemRecoveryFailed:
-		return ofVolumes(simTurn.mirrorExcuse)
+		return t.excuseOfAll(p, simTurn.mirrorExcuse)
 	}
-	return ofVolumes(simTurn.volumeExcuse)
+	return t.excuseOfAll(p, simTurn.volumeExcuse)
 }
 
 // namesUncopyableOrphan reports whether a problem is about a volume that the site no longer lists, and the

@@ -158,6 +158,7 @@ func (t simTurn) beginOutage() {
 }
 
 func (site *modelSite) endOutages() {
+	site.noteFaults()
 	for _, b := range site.outages {
 		site.Link(b.shared).Heal()
 	}

@@ -44,6 +44,7 @@ func (m modelImages) with(more ...modelImage) modelImages {
 // modelVolume is a volume in all sites and buckets.
 type modelVolume struct {
 	id, name     string // every later name begins with name
+	created      time.Time
 	parent       *modelVolume
 	states       modelImages // all that it has had anywhere
 	next         map[modelImage]modelImages

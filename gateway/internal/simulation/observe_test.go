@@ -19,7 +19,7 @@ type modelArrival struct {
 
 // expectNew notes a command that creates a volume.
 func (t simTurn) expectNew(name string, protected bool, content modelImages, err error) {
-	v := &modelVolume{name: name, states: content, next: map[modelImage]modelImages{}}
+	v := &modelVolume{name: name, created: time.Now(), states: content, next: map[modelImage]modelImages{}}
 	a := &modelArrival{modelCopy{modelVolume: v, content: content, purging: err != nil}, err == nil}
 	if a.protected = protected && err == nil; t.c != nil {
 		v.parent, a.damaged = t.c.modelVolume, t.c.damaged
@@ -125,6 +125,7 @@ func (s *simulation) observe(site *modelSite) {
 			s.failf("site %s does not list %s, although the command has succeeded", site.Name, a.name)
 		}
 	}
+	s.checkAlarms(site)
 }
 
 func (s *simulation) notePublished(c *modelCopy) {

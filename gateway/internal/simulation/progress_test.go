@@ -263,7 +263,12 @@ func (t simTurn) demandHealth() (excuse string) {
 			if p.Severity == api.SeverityNotice {
 				continue
 			}
-			if p.Code == api.ProblemWritesLost && !t.recommended { // it stays open after a restore or promotion
+			if p.Code == api.ProblemWritesLost { // it stays open until it is acknowledged
+				cause := t.excuseOfAll(p, simTurn.lossExcuse)
+				if cause == "" {
+					t.failf("a false alarm at %s: %s %s", t.site.Name, p.Summary, p.Detail)
+				}
+				t.counts["reports of lost writes: "+cause]++
 				t.as("acknowledgeProblem").did(t.api.AcknowledgeProblem(t.ctx, p.ID, api.AcknowledgeProblem{}), p.ID)
 			} else if cause := t.problemExcuse(p); cause != "" && !t.recommended {
 				excuse = cmp.Or(excuse, cause)

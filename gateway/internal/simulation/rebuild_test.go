@@ -37,6 +37,7 @@ func (t simTurn) replaceNode() {
 	}
 	old, interruptions := g.Parts.Catalog.State().Node.String(), oneOf(t.simulation, 0, 0, 1, 2)
 	t.did(nil, n.Name, "with interruptions:", interruptions)
+	defer t.site.noteNodeFault()
 	for attempt := 0; attempt <= interruptions; attempt++ {
 		if n.Crash(); attempt == 0 || t.chance(0.5) {
 			n.Wipe()

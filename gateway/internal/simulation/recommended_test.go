@@ -13,14 +13,14 @@ import (
 // shortHistory stands for the production guide's day, so that a seed sees its history expire.
 const shortHistory = time.Minute
 
-// buildRecommended sets up the production guide's site: three nodes at the newest format level, with
+// buildRecommended sets up the production guide's site: three nodes with the settings of "isergate init",
 // encryption, a deletion delay, a schedule with history, and a mirror. One in three has a witness.
 func (s *simulation) buildRecommended() {
 	s.masterKeys = []volumelog.MasterKey{{1}}
 	home, grace, witness := s.buckets[0], oneOf(s, time.Second, 20*time.Second), s.chance(1.0/3)
 	s.tracef("site a: the recommended cluster, gc.grace %s, witness: %t", grace, witness)
 	site := &modelSite{configured: home, WorldSite: s.world.NewSite("a", SiteOptions{
-		Bucket: home.shared, Nodes: 3, Keys: s.keyFile(), Configure: func(c *config.Config) {
+		Bucket: home.shared, Nodes: 3, Keys: s.keyFile(), Init: true, Configure: func(c *config.Config) {
 			c.GC.Grace, c.DeletionDelay, c.Cluster.Witness = grace, theftDelay, witness && c.Name == "a3"
 			c.Encryption.Default = true
 		},
@@ -34,6 +34,7 @@ func (s *simulation) buildRecommended() {
 		mirror.DeleteAfterSeconds = new(t.delay().Seconds())
 		NoError(t.t, ErrorOf(t.api.AddMirror(t.ctx, mirror)))
 	})
+	s.watchesAlarms = true
 	s.observe(site)
 }
 

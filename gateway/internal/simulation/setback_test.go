@@ -26,12 +26,7 @@ func (s *simulation) setBackTurn() (t simTurn, x *modelSession) {
 		})
 	}
 	if len(sound()) == 0 {
-		t.perform("createVolume", func(t simTurn) {
-			r := api.CreateVolume{Name: t.newName("v"), SizeBytes: 1 << 20}
-			err := ErrorOf(t.api.CreateVolume(t.ctx, r))
-			t.expectNew(r.Name, false, modelImages{{}}, err)
-			t.did(err, r.Name)
-		})
+		t.perform("createVolume", simTurn.createPlainVolume)
 	}
 	if len(sound()) == 0 && !s.recommended { // a standby creates none
 		s.counts["skipped: a set-back: the site has no sound volume"]++
@@ -47,6 +42,13 @@ func (s *simulation) setBackTurn() (t simTurn, x *modelSession) {
 		return err
 	})
 	return t, x
+}
+
+func (t simTurn) createPlainVolume() {
+	r := api.CreateVolume{Name: t.newName("v"), SizeBytes: 1 << 20}
+	err := ErrorOf(t.api.CreateVolume(t.ctx, r))
+	t.expectNew(r.Name, false, modelImages{{}}, err)
+	t.did(err, r.Name)
 }
 
 // writeBlock returns the stamp of a write that the model does not hear of.

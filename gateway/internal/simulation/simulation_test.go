@@ -47,8 +47,9 @@ type simulation struct {
 	weights map[simTheme]float64
 	serial  uint32
 
-	recommended bool // one cluster with every protection, and ordinary faults only
-	actionBegan time.Time
+	recommended   bool // one cluster with every protection, and ordinary faults only
+	watchesAlarms bool // see checkAlarms
+	actionBegan   time.Time
 
 	sites      []*modelSite
 	buckets    [2]*modelBucket

@@ -31,6 +31,8 @@ type modelSite struct {
 	faulty     *SimNode // it lacks the buckets, or loses large packets
 	drained    []string // IDs of the nodes that may be draining
 	down       bool
+	promoted   time.Time // of its last promotion or rebuild
+	lastFault  faultTimes
 }
 
 func simulate(t *testing.T, seed uint64, counts map[string]int) {
@@ -141,6 +143,7 @@ func (site *modelSite) catalogOf(c *api.Client) catalog.State {
 
 // start brings all of a site's nodes back.
 func (s *simulation) start(site *modelSite) {
+	site.noteFaults()
 	if site.isolated != nil {
 		site.isolated.Isolate(false)
 	}
@@ -158,6 +161,6 @@ func (s *simulation) destroy(site *modelSite) {
 	for _, c := range site.copies {
 		c.unlist()
 	}
-	site.down, site.state = true, catalog.State{}
+	site.down, site.state, site.promoted = true, catalog.State{}, time.Time{}
 	s.sessions = Those(s.sessions, func(x *modelSession) bool { return x.site != site })
 }

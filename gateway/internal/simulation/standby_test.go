@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -142,6 +143,7 @@ func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelA
 	}
 	result, err := t.api.PromoteSite(t.ctx, r)
 	t.did(err, b.name, r, result)
+	t.site.promoted = time.Now()
 	for _, a := range arrivals {
 		i := slices.IndexFunc(result.Volumes, func(v api.PromotedVolume) bool { return v.UUID == a.id })
 		a.announced = i >= 0 && result.Volumes[i].Error == ""

@@ -188,6 +188,7 @@ func (s SimStore) request(ctx context.Context, op objectstore.Op, apply func(obj
 	if err := backoff.Sleep(ctx, oneWay); err != nil {
 		return fmt.Errorf("%w: %w", objectstore.ErrTransient, err)
 	}
+	sleepUntil(&s.Process.Node.pauseEnd)
 	if s.Process.dead.Load() {
 		return ErrSimOutage
 	}

@@ -7,7 +7,24 @@ import (
 
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/initconfig"
+	"github.com/isergate/isergate/internal/sitesetup"
 )
+
+// settingsOfInit returns the shared settings that "isergate init" writes for the site's bucket.
+func (s *WorldSite) settingsOfInit() config.Config {
+	var d, given sitesetup.Document
+	given.Set("bucket.url", s.Options.Bucket.URL)
+	initconfig.NewSite(&d, &given)
+	text, err := d.Text()
+	NoError(s.W.T, err)
+	c, _, faults := config.Parse(text)
+	if len(faults) > 0 {
+		s.W.T.Fatal(faults)
+	}
+	return c
+}
 
 // fetchSetup is "isergate cluster token --keys" on from, and the first step of "isergate init --join".
 func (n *SimNode) fetchSetup(from *SimNode, replace string) (gateway.SiteSetup, error) {

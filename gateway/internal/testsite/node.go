@@ -48,6 +48,8 @@ type SimNode struct {
 	EverySyncDelay atomic.Int64           // likewise for every sync of any file: see SlowDown
 	DiskFull       atomic.Bool            // see failIfFull
 	BrokenFiles    atomic.Pointer[string] // see failIfBroken
+	stallEnd       atomic.Int64           // see Stall; in nanoseconds of Unix time
+	pauseEnd       atomic.Int64           // likewise for Pause
 	// BucketFault, if set, is called before each request of this node, which fails with its error.
 	BucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
@@ -70,13 +72,15 @@ type simProcess struct {
 func (s *WorldSite) AddNode() *SimNode {
 	w := s.W
 	n := &SimNode{Site: s, Name: fmt.Sprint(s.Name, len(s.Nodes)+1), Net: w.Net.NewInterface()}
-	n.Cfg = config.Config{
-		Name: n.Name, DataDir: filepath.Join(s.dir, n.Name), Bucket: config.Bucket{URL: s.Options.Bucket.URL}, Open: true,
-		Portals: []config.Portal{{Listen: n.Net.Address(simnet.PortalPort), Transport: config.TransportTCP}},
-		Cluster: config.Cluster{Listen: n.Net.Address(simnet.ClusterPort)}, API: config.API{Socket: "/simulated"},
-		Cache: config.Cache{Journal: 128 * units.MiB, Segment: 32 * units.MiB, Arena: 32 * units.MiB, MapMemory: 16 * units.MiB,
-			ReadCache: 64 * units.MiB, ReadCacheMemory: 16 * units.MiB},
+	c := &n.Cfg
+	if s.Options.Init {
+		*c = s.settingsOfInit()
 	}
+	c.Name, c.DataDir, c.Bucket.URL, c.Open = n.Name, filepath.Join(s.dir, n.Name), s.Options.Bucket.URL, true
+	c.Portals = []config.Portal{{Listen: n.Net.Address(simnet.PortalPort), Transport: config.TransportTCP}}
+	c.Cluster.Listen, c.API.Socket = n.Net.Address(simnet.ClusterPort), "/simulated"
+	c.Cache.Journal, c.Cache.Segment, c.Cache.Arena = 128*units.MiB, 32*units.MiB, 32*units.MiB
+	c.Cache.MapMemory, c.Cache.ReadCache, c.Cache.ReadCacheMemory = 16*units.MiB, 64*units.MiB, 16*units.MiB
 	if len(s.Options.Keys) > 0 {
 		n.Cfg.Encryption.KeyFile = s.keyFile()
 	}
@@ -283,7 +287,7 @@ func (n *SimNode) delaySync(op vfs.Op, name string, _ int64, _ int) error {
 		time.Sleep(time.Duration(n.SyncDelay.Load()))
 	}
 	if op == vfs.OpSync || op == vfs.OpSyncData || op == vfs.OpSyncDir {
-		time.Sleep(time.Duration(n.EverySyncDelay.Load()))
+		n.awaitSync()
 	}
 	return nil
 }

@@ -121,6 +121,7 @@ type SiteOptions struct {
 	Nodes     int      // more than one form a cluster
 	Level     int      // format level of the installation; 0 is the newest
 	Keys      []string // master keys in hexadecimal
+	Init      bool     // the nodes have the settings that "isergate init" writes, except for sizes
 	Configure func(*config.Config)
 }
 

@@ -82,6 +82,7 @@ type Interface struct {
 	conns         []*conn
 	losesLarge    atomic.Bool
 	frozen        atomic.Bool
+	suspended     atomic.Bool
 	Delay         atomic.Int64 // nanoseconds until what it sends arrives
 }
 
@@ -126,7 +127,23 @@ func (i *Interface) Freeze(on bool) {
 	i.eachPeerPipe(func(*pipe) {}) // wakes the readers
 }
 
-func (c *conn) frozen() bool { return c.betweenPeers() && (c.at.frozen.Load() || c.far.frozen.Load()) }
+// Suspend is Freeze for all ports, so it also holds back what hosts and API clients exchange.
+func (i *Interface) Suspend(on bool) {
+	i.suspended.Store(on)
+	i.net.mu.Lock()
+	defer i.net.mu.Unlock()
+	for _, c := range i.conns { // wakes the readers
+		c.in.change(func() {})
+		c.out.change(func() {})
+	}
+}
+
+func (c *conn) frozen() bool {
+	if c.at.suspended.Load() || c.far.suspended.Load() {
+		return true
+	}
+	return c.betweenPeers() && (c.at.frozen.Load() || c.far.frozen.Load())
+}
 
 const ethernetFrame = 1500
 
