@@ -229,6 +229,9 @@ func (n *Node) Leased(e Epoch, until time.Duration) {
 	}
 }
 
+// LimitLease takes back what Leased has granted beyond a time.
+func (n *Node) LimitLease(until time.Duration) { n.lease = min(n.lease, until) }
+
 // Connected tells that messages reach another node from now on. Those from before may be lost. If messages are lost later, Connected comes again.
 func (n *Node) Connected(to NodeID) {
 	if !slices.Contains(n.up, to) {

@@ -57,6 +57,9 @@ func owner(t testing.TB) (*Volume, *marked, []*conn, *round) {
 		}
 	}
 	x.state = &meta.State{Index: 1, Configurations: []*meta.Configuration{c}, Volumes: []*meta.Volume{{ID: id, Placement: c.Replicas}}}
+	s := new(seat)
+	s.lease.Store(&x.lease)
+	r.cluster = s
 	r.view.Store(&x.view)
 	v.visit(x)
 	v.Synced(m.mark)

@@ -20,6 +20,15 @@ type view struct {
 	state *meta.State
 }
 
+// leaseOf returns the lease of a view, or the node's current one if that ends sooner. The node may
+// have given time back, and Replicator.run may not have noticed yet.
+func (r *Replicator) leaseOf(w *view, now time.Time) cluster.Lease {
+	if current := r.cluster.Lease(); current != w.lease && current.Left(now) < w.lease.Left(now) {
+		return current
+	}
+	return w.lease
+}
+
 // epochOf returns the epoch in which this node owns a volume, or 0.
 func (w *view) epochOf(v *Volume) uint64 {
 	if c := w.state.Configuration(v.id); c != nil && c.Owner == v.r.self {

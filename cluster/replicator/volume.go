@@ -217,7 +217,7 @@ func (v *Volume) Current() error {
 // serves reports whether this node serves the volume and no other can. It takes no lock.
 func (v *Volume) serves(now time.Time) bool {
 	epoch, w := v.serving.Load(), v.r.view.Load()
-	return epoch != 0 && w.epochOf(v) == epoch && w.lease.Holds(now)
+	return epoch != 0 && w.epochOf(v) == epoch && v.r.leaseOf(w, now).Holds(now)
 }
 
 // Progress says how far the other replicas are, if this node is the owner.
@@ -304,8 +304,13 @@ func (v *Volume) advance(now time.Time) bool {
 	}
 	v.now = v.clock.at(now)
 	v.node.Tick(v.now)
-	if w := v.r.view.Load(); w != nil && w.lease != v.lease {
-		v.lease, v.until = w.lease, v.now+w.lease.Left(now)
+	w := v.r.view.Load()
+	if w == nil {
+		return true
+	}
+	if lease := v.r.leaseOf(w, now); lease != v.lease {
+		v.lease, v.until = lease, v.now+lease.Left(now)
+		v.node.LimitLease(v.until)
 		if epoch := w.epochOf(v); epoch != 0 {
 			v.node.Leased(replication.Epoch(epoch), v.until)
 		}
