@@ -103,11 +103,34 @@ func NewClient(address string, o ClientOptions) (*Client, error) {
 
 // NewClientOver returns a client for a node that dial reaches. Name says in messages which one it is.
 func NewClientOver(name string, dial func(context.Context) (net.Conn, error)) *Client {
-	return &Client{peer: true, address: name, base: "http://node", http: &http.Client{Transport: &http.Transport{
-		DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
-		MaxIdleConnsPerHost: 8,               // an import writes in parallel
-		IdleConnTimeout:     2 * time.Second, // less than a machine takes to restart and forget the connection
-	}}}
+	pool := func(idle time.Duration) *http.Transport {
+		return &http.Transport{
+			DialContext:         func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
+			MaxIdleConnsPerHost: 8, // an import writes in parallel
+			IdleConnTimeout:     idle,
+		}
+	}
+	transport := peerTransport{reads: pool(time.Minute), changes: pool(2 * time.Second)}
+	return &Client{peer: true, address: name, base: "http://node", http: &http.Client{Transport: transport}}
+}
+
+// peerTransport keeps connections open between periodic reads, because net/http repeats a read that
+// finds its connection dead. The outcome of a change would be unknown, so changes reuse a connection
+// for less time than a machine takes to restart and forget it.
+type peerTransport struct{ reads, changes *http.Transport }
+
+// RoundTrip implements http.RoundTripper.
+func (t peerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method == http.MethodGet {
+		return t.reads.RoundTrip(r)
+	}
+	return t.changes.RoundTrip(r)
+}
+
+// CloseIdleConnections is called by the method of http.Client with that name.
+func (t peerTransport) CloseIdleConnections() {
+	t.reads.CloseIdleConnections()
+	t.changes.CloseIdleConnections()
 }
 
 // SetAdvice replaces the remedy in the error for a socket at which nothing listens, or that this

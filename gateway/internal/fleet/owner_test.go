@@ -175,13 +175,23 @@ func TestEachOwnerReportsALoss(t *testing.T) {
 	}
 }
 
+// Reads share one connection, and changes another.
 func TestCallsShareAConnection(t *testing.T) {
 	s := new(site)
 	s.run(t, func(t *testing.T, ctx context.Context, f *Fleet) {
 		for range 5 {
-			if err := errors.Join(f.AtOwner(ctx, volume, Once, rewrap), rewrap(ctx, f.AtNode(first))); err != nil || s.dials.Load() != 1 {
+			if err := errors.Join(f.AtOwner(ctx, volume, Once, rewrap), rewrap(ctx, f.AtNode(first))); err != nil || s.dials.Load() != 2 {
 				t.Errorf("%d connections: %v", s.dials.Load(), err)
 			}
+		}
+		for range 5 {
+			time.Sleep(30 * time.Second)
+			if _, err := f.AtNode(first).Volume(ctx, volume.String()); err != nil || s.dials.Load() != 2 {
+				t.Errorf("periodic reads: %d connections: %v", s.dials.Load(), err)
+			}
+		}
+		if err := rewrap(ctx, f.AtNode(first)); err != nil || s.dials.Load() != 3 {
+			t.Errorf("a change after a pause needs a new connection, but there were %d: %v", s.dials.Load(), err)
 		}
 	})
 }
