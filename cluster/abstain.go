@@ -68,12 +68,14 @@ func (m *Member) checkLog() {
 	warn := sync.OnceFunc(func() {
 		m.opt.Logger.Warn("this node started from an earlier state of its data directory: it does not vote until it has caught up with the other nodes")
 	})
+	timeout := max(m.opt.Heartbeat, m.opt.StallAfter/2)
 	for m.Lease().From.IsZero() && m.copied.Err() == nil && !m.refused.Load() {
+		began := time.Now()
 		pause := time.After(m.opt.Heartbeat / 2)
 		var round sync.WaitGroup
 		for _, p := range silent() {
 			round.Go(func() {
-				r, ok := m.askProcess(m.life, p.ID, p.Address, max(m.opt.Heartbeat, m.opt.StallAfter/2))
+				r, ok := m.askProcess(m.life, p.ID, p.Address, timeout)
 				if !ok {
 					return
 				}
@@ -94,6 +96,9 @@ func (m *Member) checkLog() {
 			return
 		}
 		release()
+		if time.Since(began) >= timeout { // a busy peer must get through the handshake eventually
+			timeout = min(2*timeout, callTimeout)
+		}
 		select {
 		case <-m.life.Done():
 			return

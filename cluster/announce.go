@@ -49,6 +49,14 @@ func (t announcer) announce(id raft.ServerID, target raft.ServerAddress, request
 	if _, err := t.e.m.Watch(ctx, request.LeaderCommitIndex-1); err != nil {
 		return
 	}
+	// Raft keeps three connections per follower, and needs two. Any further one would be dialled anew each time.
+	turn, _ := t.e.announcing.LoadOrStore(id, make(chan struct{}, 1))
+	select {
+	case turn.(chan struct{}) <- struct{}{}:
+		defer func() { <-turn.(chan struct{}) }()
+	case <-ctx.Done():
+		return
+	}
 	// The term is read last. If it is still that of the request, no other leader's entries were committed.
 	if t.e.raft.CommitIndex() >= request.LeaderCommitIndex && t.e.raft.CurrentTerm() == request.Term {
 		_ = t.NetworkTransport.AppendEntries(id, target, request, new(raft.AppendEntriesResponse))

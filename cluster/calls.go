@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,9 +20,6 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// errNoStream: the node was not reached, so it has done nothing.
-var errNoStream = errors.New("cluster: no connection")
-
 // listen answers other members, and nodes that want to join.
 func (m *Member) listen() (err error) {
 	if m.calls, err = m.endpoint.Open(m.protocol("call")); err != nil {
@@ -34,7 +30,7 @@ func (m *Member) listen() (err error) {
 	if err != nil {
 		return err
 	}
-	m.client.Transport = callTransport(func(ctx context.Context, node uuid.UUID) (net.Conn, error) { return m.calls.Dial(ctx, node) })
+	m.caller = newCaller(m.life, func(ctx context.Context, node uuid.UUID) (net.Conn, error) { return m.calls.Dial(ctx, node) })
 	calls := http.NewServeMux()
 	calls.HandleFunc("POST /command", func(w http.ResponseWriter, r *http.Request) {
 		text, err := io.ReadAll(http.MaxBytesReader(w, r.Body, meta.MaxCommand+1))
@@ -49,7 +45,7 @@ func (m *Member) listen() (err error) {
 			http.Error(w, fmt.Sprintf("command not permitted for this node: %v", err), http.StatusBadRequest)
 			return
 		}
-		reply(w, m.decide(r.Context(), text))
+		reply(w, m.decide(r.Context(), c, text))
 	})
 	calls.HandleFunc("POST /index", func(w http.ResponseWriter, r *http.Request) { reply(w, m.readIndex(r.Context(), nil)) })
 	calls.HandleFunc("POST /transfer", func(w http.ResponseWriter, r *http.Request) {
@@ -96,57 +92,6 @@ func (m *Member) serve(s *link.Stream, h http.Handler) {
 func reply(w http.ResponseWriter, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(v)
-}
-
-// statusError means that a node has answered, but refuses the request.
-type statusError string
-
-func (e statusError) Error() string { return string(e) }
-
-// caller sends requests to other members.
-type caller struct{ client http.Client }
-
-func callTransport(dial func(context.Context, uuid.UUID) (net.Conn, error)) *http.Transport {
-	return &http.Transport{
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
-			host, _, _ := net.SplitHostPort(address)
-			node, err := uuid.Parse(host)
-			if err != nil {
-				return nil, err
-			}
-			c, err := dial(ctx, node)
-			if err != nil {
-				return nil, errors.Join(errNoStream, err)
-			}
-			return c, nil
-		},
-		MaxIdleConnsPerHost: 4,
-		IdleConnTimeout:     time.Minute,
-	}
-}
-
-// post sends a request to another member, and decodes the answer into v.
-func (c *caller) post(ctx context.Context, node uuid.UUID, path string, body []byte, v any) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+node.String()+path, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	response, err := c.client.Do(r)
-	if err != nil {
-		if errors.Is(err, context.DeadlineExceeded) {
-			c.client.CloseIdleConnections() // they may be as dead as this one
-		}
-		return err
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, 16<<20))
-	if err == nil && response.StatusCode != http.StatusOK {
-		err = statusError(fmt.Sprintf("node %s: %s: %.200s", node, response.Status, text))
-	}
-	if err == nil {
-		err = json.Unmarshal(text, v)
-	}
-	return err
 }
 
 // call has another member answer a request to the leader.

@@ -123,19 +123,22 @@ func knownFrom(s *meta.State) known {
 // keepCredentials keeps up to date whom this node believes, where the others are, and its own certificate.
 func (m *Member) keepCredentials() {
 	var index uint64
-	var looked time.Time
+	var looked, askAt time.Time
+	progressed := time.Now()
 	refresh := func() error {
 		ctx, cancel := context.WithTimeout(m.life, 4*m.opt.Heartbeat)
 		defer cancel()
 		s, err := m.Watch(ctx, index)
 		if _, led := m.leader(); err == nil {
-			index = s.Index
+			index, progressed, askAt = s.Index, time.Now(), time.Time{}
 			m.unreachable.Store(nil)
 			if err = m.learn(knownFrom(s)); err == nil {
 				err = m.expireMoves()
 			}
-		} else if err = nil; !led && m.confirmed.Load() && m.copied.Err() == nil {
-			_, _, err = m.askAround(4 * m.opt.Heartbeat)
+		} else if err = nil; !led && m.confirmed.Load() && m.copied.Err() == nil && time.Now().After(askAt) {
+			// Each round needs new connections, so rounds become rarer while there is no leader.
+			_, _, err = m.askAround(max(4*m.opt.Heartbeat, m.opt.slowNodeTimeout()))
+			askAt = time.Now().Add(min(time.Since(progressed)/2, callTimeout))
 		}
 		switch {
 		case err != nil:

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"slices"
 	"time"
 
@@ -123,7 +122,9 @@ func (m *Member) examine(node uuid.UUID, c contact, majority bool) contact {
 
 // ping makes an idle peer say something. An older release refuses the call, which serves as well.
 func (m *Member) ping(node uuid.UUID) {
-	ctx, cancel := context.WithTimeout(m.life, m.opt.Heartbeat)
-	defer cancel()
-	_ = m.post(ctx, node, "/ping", nil, new(struct{})) // the endpoint notes any answer
+	if _, pending := m.pinging.LoadOrStore(node, true); pending {
+		return
+	}
+	defer m.pinging.Delete(node)
+	_ = m.poll(node, "/ping", nil, new(struct{})) // the endpoint notes any answer
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"reflect"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -61,9 +62,12 @@ type engine struct {
 	halted   error         // why the log is not applied
 	running  atomic.Bool   // Raft has started
 
-	committed atomic.Pointer[committedServers]
-	confirmed confirmations
-	transfers transfers
+	committed  atomic.Pointer[committedServers]
+	confirmed  confirmations
+	transfers  transfers
+	renewals   gathering
+	announcing sync.Map    // for each follower, a channel that is full while an announcement is in flight
+	yielding   atomic.Bool // see yieldWhileSlow
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -92,6 +96,7 @@ func (o *Options) config(server uuid.UUID) *raft.Config {
 	c.LeaderLeaseTimeout = o.Heartbeat - 1 // the most that Raft allows beside timeElections
 	c.SnapshotThreshold, c.TrailingLogs, c.SnapshotInterval = o.snapshots, 2*o.snapshots, 10*o.Heartbeat
 	c.CommitTimeout = cmp.Or(o.commitTimeout, c.CommitTimeout)
+	c.BatchApplyCh = true // see rounds
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
 	c.Logger = raftLogger(o.Logger)
@@ -137,6 +142,7 @@ func (m *Member) start(s store) (*engine, error) {
 	m.done.Go(e.watch)
 	m.done.Go(e.timeElections)
 	m.done.Go(e.lead)
+	m.done.Go(e.yieldWhileSlow)
 	return e, nil
 }
 

@@ -18,7 +18,7 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 )
 
-// When all disks turn slow, the current leases are too short for their own renewal. A node then
+// When disks turn slow, the current leases are too short for their own renewal. A node then
 // extends its lease without the log: every node that could lead promises not to expire it yet.
 // DESIGN.md explains why that is safe, under "Slow disks".
 
@@ -42,15 +42,16 @@ func (x *extensions) promisedUntil(node uuid.UUID) time.Time {
 	return x.promised[node]
 }
 
-// needsExtension reports whether slow disks delay the renewal of a lease that is about to end. A
-// node whose own disks are far slower than the cluster's lets its lease end.
+// needsExtension reports whether slow disks delay the renewal of a lease that is about to end. If the
+// node's own disk hangs, it asks for no more time than the leader gives a slow node anyway.
 func (m *Member) needsExtension() bool {
 	e, left := m.engine.Load(), m.Lease().Left(time.Now())
 	if e == nil || left <= 0 || left > m.opt.Lease/2 {
 		return false
 	}
-	slow := m.commitPace().Lease(0) > m.opt.Lease
-	return slow && max(e.disk.busy(), m.opt.Stalled()) <= m.Pace().Write(0)
+	slowest := max(m.commitPace(), Pace(m.pace.own().slowest()))
+	stalled, tolerated := max(e.disk.busy(), m.opt.Stalled()), m.Pace().Write(m.opt.slowNodeTimeout()-m.opt.Lease)
+	return slowest.Lease(0) > m.opt.Lease && stalled <= tolerated
 }
 
 // extendLease asks all nodes for their promise. It changes nothing unless all give it in time.
@@ -64,7 +65,7 @@ func (m *Member) extendLease() error {
 	if err = errors.Join(err, m.promise(m.node, x)); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(m.life, m.opt.Heartbeat)
+	ctx, cancel := context.WithTimeout(m.life, m.opt.Lease/2) // the lease ends by then
 	defer cancel()
 	var peers errgroup.Group
 	for _, node := range x.Asked {

@@ -44,6 +44,7 @@ type farm struct {
 	hosts [256]*simnet.Interface
 	nodes []*node
 	log   *safeBuffer
+	dials atomic.Int64
 
 	mu  sync.Mutex      // guards cut, and adding to nodes
 	cut map[[2]int]bool // from, to: nothing gets through
@@ -319,6 +320,7 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
+	n.f.dials.Add(1)
 	c, err := n.f.hosts[n.n].DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
@@ -329,9 +331,10 @@ func (n *node) dial(ctx context.Context, network, address string) (net.Conn, err
 // testDisk is a store whose writes can be held up or fail.
 type testDisk struct {
 	store
-	f     *farm
-	delay atomic.Int64 // added to each write
-	mu    sync.Mutex
+	f       *farm
+	delay   atomic.Int64 // added to each write
+	appends atomic.Int64
+	mu      sync.Mutex
 	// guarded by mu
 	hold chan struct{}
 	err  error
@@ -371,6 +374,7 @@ func (d *testDisk) StoreLogs(l []*raft.Log) error {
 	if err := d.write(); err != nil {
 		return err
 	}
+	d.appends.Add(1)
 	return d.store.StoreLogs(l)
 }
 

@@ -31,7 +31,8 @@ func (l Lease) remaining(now time.Time) time.Duration { return max(0, l.Length-n
 // Holds reports whether any of it is left.
 func (l Lease) Holds(now time.Time) bool { return l.Left(now) > 0 }
 
-// Lease returns the node's lease. A state that State returns afterwards is no older than it.
+// Lease returns the node's lease. A state that State returns afterwards is no older than it. The node
+// may give time back, so a copy proves nothing about a time after the call.
 func (m *Member) Lease() Lease { return *m.lease.Load() }
 
 // Serves reports whether this node may serve a volume now: it owns it in that epoch, and holds its lease. An answer that takes time is given only if Serves
@@ -64,7 +65,7 @@ func (m *Member) keepLease() {
 			recordHolder()
 		}
 		// If the pace has risen during the renewal, the lease is shorter than the pace suggests.
-		next := min(m.Lease().Length, m.commitPace().Lease(m.opt.Lease))/4 - time.Since(began)
+		next := time.Until(m.rounds.next(began, min(m.Lease().Length, m.leaseLength())/4))
 		if err != nil && m.life.Err() == nil {
 			m.opt.Logger.Debug("the lease was not renewed", "err", err)
 			next = m.opt.Heartbeat / 4
@@ -126,20 +127,33 @@ func (m *Member) answered() error {
 	}
 }
 
+// leaseLength returns the lease that the site's disks need now.
+func (m *Member) leaseLength() time.Duration { return m.Pace().Lease(m.opt.Lease) }
+
+// renewSoon makes keepLease renew without waiting for its timer.
+func (m *Member) renewSoon() {
+	select {
+	case m.renew <- struct{}{}:
+	default:
+	}
+}
+
+// hasSurplus reports whether the lease is far longer than the pace requires, which would delay a failover.
+func (m *Member) hasSurplus() bool { return m.Lease().remaining(time.Now()) > 2*m.leaseLength() }
+
 func (m *Member) renewLease() error {
 	if err := m.answered(); err != nil {
 		return err
 	}
-	length := m.commitPace().Lease(m.opt.Lease)
-	if _, led := m.leader(); !led && length > m.opt.Lease {
+	length := m.leaseLength()
+	if _, led := m.leader(); !led && max(length, m.Lease().Length) > m.opt.Lease {
 		return ErrUnavailable // a slow election would use up the lease, which counts from now
 	}
 	ctx, cancel := m.WithCommitTimeout(m.life, m.opt.Lease)
 	defer cancel()
-	s, id, now := m.State(), m.identity(), time.Now()
+	s, id, l := m.State(), m.identity(), Lease{From: time.Now(), Length: length}
 	// The leader counts only the newest renewal, and this node may never hear that it was decided.
-	// So it must not end before the lease that the node holds.
-	l := Lease{From: now, Length: max(length, m.Lease().remaining(now))}
+	m.shortenTo(l)
 	// An entry that adds a peer takes effect when the identity file has it too.
 	r := &meta.Renew{Length: l.Length, Journal: m.opt.Journal, Applied: min(s.Index, id.Index)}
 	if len(id.Chain) > 0 {
@@ -160,6 +174,17 @@ func (m *Member) renewLease() error {
 		})
 	}
 	return nil
+}
+
+// shortenTo makes the node's lease end no later than l. It keeps the lease's start, so that a lease
+// that has ended by the wall clock stays ended.
+func (m *Member) shortenTo(l Lease) {
+	m.leasing.Lock()
+	defer m.leasing.Unlock()
+	held := m.Lease()
+	if surplus := held.remaining(l.From) - l.Length; surplus > 0 {
+		m.lease.Store(&Lease{From: held.From, Length: held.Length - surplus})
+	}
 }
 
 // prolongLocked replaces the node's lease, unless that lasts longer.

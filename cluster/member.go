@@ -58,6 +58,8 @@ type Member struct {
 	pace       paceTracker
 	extensions extensions
 	silent     atomic.Pointer[silentSet]
+	pinging    sync.Map // has the peers that owe the answer to a ping
+	rounds     rounds
 	lock       []byte // see lockName; nil if it is unknown
 
 	snapshotErr atomic.Pointer[error]  // see SnapshotError

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -53,7 +54,8 @@ func (p Pace) atLeast(usual, syncs time.Duration) time.Duration {
 // disks are fast.
 func (m *Member) Pace() Pace { return Pace(m.pace.site.Load()) }
 
-// commitPace is Pace, or that of the leader's log if it is slower: each entry passes that disk.
+// commitPace is Pace, or that of the leader's log if it is slower: each entry passes that disk. It
+// lengthens the wait for a command, but no lease.
 func (m *Member) commitPace() Pace { return max(m.Pace(), Pace(m.pace.leader.Load())) }
 
 // WithCommitTimeout is context.WithTimeout for a command. The timeout follows the pace, also if
@@ -84,57 +86,6 @@ func (m *Member) withPacedTimeout(ctx context.Context, usual, syncs time.Duratio
 	return ctx, func() { cancel(nil) }
 }
 
-// syncMeter measures the syncs of one disk. Its methods may be called concurrently.
-type syncMeter struct {
-	mu      sync.Mutex
-	samples [8]time.Duration // newest first
-	ended   time.Time        // of the newest sample
-	running []*diskOperation
-}
-
-type diskOperation struct {
-	began time.Time
-	syncs time.Duration
-}
-
-func (o *diskOperation) perSync() time.Duration { return time.Since(o.began) / o.syncs }
-
-// measure times an operation that consists of so many syncs.
-func (s *syncMeter) measure(syncs time.Duration, operation func() error) error {
-	o := &diskOperation{time.Now(), syncs}
-	s.mu.Lock()
-	s.running = append(s.running, o)
-	s.mu.Unlock()
-	err := operation()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.running = slices.DeleteFunc(s.running, func(x *diskOperation) bool { return x == o })
-	copy(s.samples[1:], s.samples[:])
-	s.samples[0], s.ended = o.perSync(), time.Now()
-	return err
-}
-
-// estimate returns how long a sync takes. It rises while a sync is still in progress, and forgets
-// a single slow sync as soon as a fast one follows.
-func (s *syncMeter) estimate() time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	sorted := s.samples
-	slices.Sort(sorted[:])
-	d := max(s.samples[0], sorted[len(sorted)-2])
-	for _, o := range s.running {
-		d = max(d, o.perSync())
-	}
-	return d
-}
-
-// idleFor reports whether no operation has run for so long.
-func (s *syncMeter) idleFor(d time.Duration) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.running) == 0 && time.Since(s.ended) >= d
-}
-
 // paceTracker holds the sync times of this node and its peers.
 type paceTracker struct {
 	log, journal syncMeter
@@ -148,7 +99,7 @@ type paceTracker struct {
 
 type peerPace struct {
 	paceMessage
-	silent bool // it has not answered
+	heard  time.Time // when it last told its figures, or this node began to wait for them
 	asking bool
 }
 
@@ -175,6 +126,9 @@ func (m *Member) keepPace() {
 		if m.updatePace() || m.Lease().From.IsZero() { // the first election needs a figure too
 			m.probeLog()
 		}
+		if m.hasSurplus() {
+			m.renewSoon()
+		}
 		if m.needsExtension() && !m.extensions.asking.Swap(true) {
 			m.done.Go(func() {
 				defer m.extensions.asking.Store(false)
@@ -200,16 +154,20 @@ func (m *Member) updatePace() (alarmed bool) {
 	if time.Since(t.alarmed) > m.opt.Heartbeat {
 		t.site.Store(0)
 		t.leader.Store(0)
-		clear(t.peers)
+		maps.DeleteFunc(t.peers, func(_ uuid.UUID, p peerPace) bool { return !p.asking })
 		return false
 	}
 	var reachable []time.Duration
 	voters := 0
 	for _, s := range servers {
 		node := nodeOf(s)
-		p := t.peers[node]
+		p, known := t.peers[node]
+		if !known {
+			p.heard = time.Now()
+		}
 		if s.Suffrage == raft.Voter {
-			if voters++; !p.silent {
+			voters++
+			if m.paceIsCurrent(p) {
 				reachable = append(reachable, p.slowest())
 			}
 		}
@@ -221,10 +179,16 @@ func (m *Member) updatePace() (alarmed bool) {
 	}
 	if len(servers) > 0 { // otherwise Raft is restarting, and the last pace stays
 		t.site.Store(int64(majoritySync(reachable, voters)))
-		t.leader.Store(int64(t.peers[leader].Log))
+		t.leader.Store(0)
+		if p := t.peers[leader]; m.paceIsCurrent(p) {
+			t.leader.Store(int64(p.Log))
+		}
 	}
 	return true
 }
+
+// paceIsCurrent reports whether a peer has answered one of the last few questions.
+func (m *Member) paceIsCurrent(p peerPace) bool { return time.Since(p.heard) < m.opt.Heartbeat }
 
 // majoritySync returns the time within which a majority of the voters sync, or all reachable ones
 // if they are fewer.
@@ -238,7 +202,7 @@ func majoritySync(reachable []time.Duration, voters int) time.Duration {
 
 func (m *Member) notePaceLocked(node uuid.UUID, syncs paceMessage) {
 	t := &m.pace
-	t.peers[node] = peerPace{paceMessage: syncs, asking: t.peers[node].asking}
+	t.peers[node] = peerPace{paceMessage: syncs, heard: time.Now(), asking: t.peers[node].asking}
 	if syncs.slowest() > m.opt.slowSync() {
 		t.alarmed = time.Now()
 	}
@@ -246,16 +210,16 @@ func (m *Member) notePaceLocked(node uuid.UUID, syncs paceMessage) {
 
 // askPace exchanges sync times with a peer. An older release refuses the call, and counts as fast.
 func (m *Member) askPace(node uuid.UUID, own paceMessage) {
-	ctx, cancel := context.WithTimeout(m.life, m.opt.Heartbeat/2)
-	defer cancel()
 	var answer paceMessage
 	body, err := json.Marshal(own)
 	if err == nil {
-		err = m.post(ctx, node, "/pace", body, &answer)
+		err = m.poll(node, "/pace", body, &answer)
 	}
 	m.pace.mu.Lock()
 	defer m.pace.mu.Unlock()
-	m.pace.peers[node] = peerPace{silent: true}
+	p := m.pace.peers[node]
+	p.asking = false
+	m.pace.peers[node] = p
 	if err == nil || errors.As(err, new(statusError)) {
 		m.notePaceLocked(node, answer)
 	}

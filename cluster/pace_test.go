@@ -33,30 +33,6 @@ func TestMajoritySync(t *testing.T) {
 	}
 }
 
-func TestSyncMeter(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
-		var s syncMeter
-		sync := func(d time.Duration) { _ = s.measure(2, func() error { time.Sleep(2 * d); return nil }) }
-		expect := func(when string, want time.Duration) {
-			if got := s.estimate(); got != want {
-				t.Errorf("%s: %v, want %v", when, got, want)
-			}
-		}
-		time.AfterFunc(time.Second, func() { expect("during a slow write", time.Second/2) })
-		sync(time.Second)
-		expect("after it", time.Second)
-		sync(time.Millisecond)
-		expect("after a fast one", time.Millisecond)
-		sync(time.Second)
-		sync(time.Millisecond)
-		expect("while slow and fast ones alternate", time.Second)
-		for range 8 {
-			sync(time.Millisecond)
-		}
-		expect("after many fast ones", time.Millisecond)
-	})
-}
-
 // slowDown adds a delay to each write of the nodes' logs.
 func (f *farm) slowDown(write time.Duration, nodes ...*node) {
 	for _, n := range nodes {
@@ -97,30 +73,6 @@ func TestHungJournalOfTheLeaderLengthensNoLease(t *testing.T) {
 				t.Errorf("node %d has a lease of %v", n.n, l.Length)
 			}
 		}
-	})
-}
-
-// M6: a node may be cut off at any moment, so the newest renewal must always cover its lease.
-func TestShorterRenewalCoversTheLease(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
-		f := founded(t, 3)
-		n := f.nodes[1]
-		f.slowDown(3*heartbeat, f.nodes...) // below StallAfter, because the probes stay fast
-		f.until("a long lease", func() bool { return n.member.Lease().Length >= 4*n.opt.Lease })
-		f.slowDown(0, f.nodes...)
-		var held time.Time // the latest end that the node has relied on
-		f.until("the usual lease", func() bool {
-			l := n.member.Lease()
-			end := l.From.Add(l.Length)
-			if end.Before(held) {
-				t.Fatalf("a lease of %v ends %v before an earlier one", l.Length, held.Sub(end))
-			}
-			held = end
-			if agreed := n.member.State().Lease(n.member.ID()); time.Now().Add(agreed.Length).Before(held) {
-				t.Fatalf("the cluster waits %v, but the lease holds for %v", agreed.Length, time.Until(held))
-			}
-			return l.Length == n.opt.Lease
-		})
 	})
 }
 

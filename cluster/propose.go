@@ -20,6 +20,8 @@ type answer struct {
 	Forgotten bool   `json:"forgotten,omitempty"`
 	Later     string `json:"later,omitempty"`  // nothing was done: ask again, perhaps another node
 	Unsure    string `json:"unsure,omitempty"` // it may have been done: ask again
+
+	Clock time.Time `json:"clock,omitzero"` // the leader's, after a command; see rounds
 }
 
 func (a *answer) err() error {
@@ -104,8 +106,9 @@ func (m *Member) run(ctx context.Context, c *meta.Command) error {
 	if err != nil {
 		return err
 	}
-	a, unsure, err := m.ask(ctx, "/command", text, m.decide)
+	a, unsure, err := m.ask(ctx, "/command", text, func(ctx context.Context, text []byte) answer { return m.decide(ctx, c, text) })
 	if err == nil {
+		m.rounds.follow(a.Clock)
 		if _, err = m.Watch(ctx, a.Index-1); err == nil && !(a.Forgotten && unsure) {
 			return a.err()
 		}
@@ -117,14 +120,26 @@ func (m *Member) run(ctx context.Context, c *meta.Command) error {
 	return err
 }
 
-// decide puts a command into the log, if this node is the leader.
-func (m *Member) decide(ctx context.Context, text []byte) answer {
+// decide puts a command into the log, if this node is the leader. text is its encoding.
+func (m *Member) decide(ctx context.Context, c *meta.Command, text []byte) answer {
 	e := m.engine.Load()
-	if e == nil {
+	switch {
+	case e == nil:
 		return answer{Later: "Raft is not running"}
+	case e.raft.State() != raft.Leader:
+		return answer{Later: raft.ErrNotLeader.Error()}
+	case e.yielding.Load():
+		return answer{Later: raft.ErrLeadershipTransferInProgress.Error()}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(e.ctx, cancel)() // Raft forgets its queue when it ends
+	submit := e.submit
+	if c.Renew != nil {
+		submit = e.submitRenewal
 	}
 	var f raft.ApplyFuture
-	err := await(ctx, func() raft.Future { f = e.raft.Apply(text, m.commitPace().Write(m.opt.Heartbeat)); return f })
+	err := await(ctx, func() raft.Future { f = submit(text); return f })
 	switch {
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress), errors.Is(err, raft.ErrEnqueueTimeout):
 		return answer{Later: err.Error()}
@@ -135,11 +150,16 @@ func (m *Member) decide(ctx context.Context, text []byte) answer {
 	if !ok {
 		return answer{Unsure: "the log is not applied here"}
 	}
-	a := answer{Index: out.Index, Forgotten: errors.Is(out.Err, meta.ErrForgotten), Conflict: errors.Is(out.Err, meta.ErrConflict)}
+	a := answer{Index: out.Index, Clock: time.Now(), Forgotten: errors.Is(out.Err, meta.ErrForgotten), Conflict: errors.Is(out.Err, meta.ErrConflict)}
 	if out.Err != nil {
 		a.Refusal = out.Err.Error()
 	}
 	return a
+}
+
+// submit queues a command for Raft's next append.
+func (e *engine) submit(text []byte) raft.ApplyFuture {
+	return e.raft.Apply(text, e.m.commitPace().Write(e.m.opt.Heartbeat))
 }
 
 // Current returns a state that holds everything that had been answered, by any member, before it was called.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -121,11 +120,11 @@ func submit(ctx context.Context, o *Options, id *identity.Identity, voters []uui
 	if dial == nil {
 		dial = network.At(o.Listen).DialContext
 	}
-	peers := caller{http.Client{Transport: callTransport(func(ctx context.Context, node uuid.UUID) (net.Conn, error) {
-		return link.DialNode(network.WithSmallSegments(ctx), dial, shown, node, protocolName(id.Group, "call"))
-	})}}
-	defer peers.client.CloseIdleConnections()
 	ctx, cancel := context.WithTimeout(ctx, 3*o.Heartbeat)
+	peers := newCaller(ctx, func(ctx context.Context, node uuid.UUID) (net.Conn, error) {
+		return link.DialNode(network.WithSmallSegments(ctx), dial, shown, node, protocolName(id.Group, "call"))
+	})
+	defer peers.client.CloseIdleConnections()
 	defer cancel()
 	others := slices.DeleteFunc(slices.Clone(voters), func(node uuid.UUID) bool { return node == id.Node })
 	for {

@@ -186,10 +186,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		s := m.State()
 		if s.Term != e.raft.CurrentTerm() { // what earlier leaders have decided is not all here yet
-			select {
-			case m.renew <- struct{}{}: // a command of this term
-			default:
-			}
+			m.renewSoon() // a command of this term
 			if _, err := m.Watch(ctx, s.Index); err == nil {
 				next.Reset(0)
 			}

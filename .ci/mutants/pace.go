@@ -4,11 +4,18 @@ func init() {
 	cluster := func(run string) test { return test{pkg: "./cluster", run: run} }
 	mutants = append(mutants, []mutant{
 		{
-			name: "pace: a renewal ends before the lease that the node holds",
+			name: "pace: a lease is shortened only after the answer",
 			file: "cluster/lease.go",
-			from: "max(length, m.Lease().remaining(now))",
-			to:   "length",
-			test: cluster("TestShorterRenewalCoversTheLease"),
+			from: "m.shortenTo(l)",
+			to:   "defer m.shortenTo(l)",
+			test: cluster("TestUnansweredRenewalLeavesOneOwner"),
+		},
+		{
+			name: "pace: volumes trust their copy of a lease",
+			file: "cluster/replicator/round.go",
+			from: "current != w.lease &&",
+			to:   "false &&",
+			test: test{pkg: "./cluster/replicator", run: "TestShortenedLeaseEndsServiceAtOnce"},
 		},
 		{
 			name: "pace: the leader ignores its promise",

@@ -1,0 +1,75 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+)
+
+// withLongLease returns a farm on slow disks, and a follower whose lease has grown.
+func withLongLease(t *testing.T) (*farm, *node) {
+	f := founded(t, 3)
+	n := without(f.nodes, f.leader(f.nodes...))[0]
+	f.slowDown(3*heartbeat, f.nodes...) // below StallAfter, because the probes stay fast
+	f.until("a long lease", func() bool { return n.member.Lease().Left(time.Now()) >= 3*n.opt.Lease })
+	return f, n
+}
+
+func TestLeaseShrinksWithThePace(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f, n := withLongLease(t)
+		f.slowDown(0, f.nodes...)
+		m := n.member
+		f.until("the usual pace", func() bool { return m.leaseLength() == n.opt.Lease })
+		time.Sleep(4 * heartbeat) // a slow write may still be in progress
+		if left := m.Lease().Left(time.Now()); left <= 0 || left > n.opt.Lease {
+			t.Errorf("%v is left of the lease, want up to %v", left, n.opt.Lease)
+		}
+		if recorded := m.State().Lease(m.ID()).Length; recorded != n.opt.Lease {
+			t.Errorf("the cluster would wait %v, want %v", recorded, n.opt.Lease)
+		}
+	})
+}
+
+// M6: the cluster decides a short renewal, and its holder is cut off before it hears of that.
+func TestUnansweredRenewalLeavesOneOwner(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f, n := withLongLease(t)
+		m, others := n.member, without(f.nodes, n)
+		v, leader := f.volume("v", n, others[0], others[1]), f.leader(f.nodes...).member
+
+		// No renewal is sent while the pace falls, so the next one is the first short one.
+		n.stalled.Store(int64(time.Hour))
+		f.slowDown(0, f.nodes...)
+		f.until("the usual pace", func() bool { return m.leaseLength() == n.opt.Lease })
+		long := m.Lease()
+		release := n.disk.stall() // it cannot apply the renewal
+		defer release()
+		n.stalled.Store(0)
+		f.until("the short renewal", func() bool { return leader.State().Lease(m.ID()).Length == n.opt.Lease })
+		n.isolate(true)
+
+		f.takenOver(v, others)
+		if !long.Holds(time.Now()) {
+			t.Fatal("the takeover waited for the long lease")
+		}
+		if m.Serves(v, 1) {
+			t.Error("two nodes serve the volume")
+		}
+	})
+}
+
+// A node that was suspended has lost its lease by the wall clock only. Giving time back must not revive it.
+func TestShorteningKeepsTheStartOfALease(t *testing.T) {
+	var m Member
+	from := time.Now()
+	m.lease.Store(&Lease{From: from, Length: time.Minute})
+	m.shortenTo(Lease{From: from.Add(10 * time.Second), Length: 2 * time.Second})
+	want := Lease{From: from, Length: 12 * time.Second}
+	if got := m.Lease(); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	m.shortenTo(Lease{From: from.Add(11 * time.Second), Length: 2 * time.Second})
+	if got := m.Lease(); got != want {
+		t.Errorf("a request lengthened the lease to %+v", got)
+	}
+}
