@@ -84,7 +84,7 @@ const siteMutants = "'^(sites|theft):'"
 const firstSiteSeed = 9_100_001
 
 // initLease gives the clusters of a test the lease that "isergate init" writes: config.InitLease.
-const initLease = "ISERGATE_LEASE=1s"
+const initLease = "ISERGATE_LEASE=2s"
 
 // siteSeeds returns a range of seeds that begins offset seeds after firstSiteSeed.
 func siteSeeds(offset, count int) string {

@@ -13,8 +13,9 @@ const (
 	MaxLease     = 15 * time.Second
 )
 
-// InitLease is the lease that "isergate init" gives a new site: the shortest that passes TestLeaseSoak.
-const InitLease = time.Second
+// InitLease is the lease that "isergate init" gives a new site. A lease of 1 s would shorten a
+// failover by a second, but double what an idle node writes, and halve the stall that goes unnoticed.
+const InitLease = 2 * time.Second
 
 func (c *Cluster) completeLease(fault faultFunc) {
 	if c.Lease = cmp.Or(c.Lease, DefaultLease); c.Lease < MinLease || c.Lease > MaxLease {

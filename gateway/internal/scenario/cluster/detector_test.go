@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -90,11 +91,13 @@ func TestFailoverPauses(t *testing.T) {
 		leader             int // the victim is node 0
 		lease, own, others time.Duration
 	}{
-		{"frozen", freeze, 2, config.InitLease, 2 * time.Second, time.Second},
-		{"frozen leader", freeze, 0, config.InitLease, 2 * time.Second, time.Second},
-		{"killed", (*SimNode).Kill, 2, config.InitLease, 1500 * time.Millisecond, time.Second},
-		{"killed leader", (*SimNode).Kill, 0, config.InitLease, 1500 * time.Millisecond, time.Second},
-		{"restarted leader", restart, 0, config.InitLease, 1500 * time.Millisecond, time.Second},
+		{"frozen", freeze, 2, config.MinLease, 2 * time.Second, time.Second},
+		{"frozen leader", freeze, 0, config.MinLease, 2 * time.Second, time.Second},
+		{"killed", (*SimNode).Kill, 2, config.MinLease, 1500 * time.Millisecond, time.Second},
+		{"killed leader", (*SimNode).Kill, 0, config.MinLease, 1500 * time.Millisecond, time.Second},
+		{"restarted leader", restart, 0, config.MinLease, 1500 * time.Millisecond, time.Second},
+		{"frozen, with init's lease", freeze, 2, config.InitLease, 3 * time.Second, 2 * time.Second},
+		{"frozen leader, with init's lease", freeze, 0, config.InitLease, 3 * time.Second, 2 * time.Second},
 		{"restarted with a long lease", restart, 2, config.MaxLease, 1500 * time.Millisecond, time.Second},
 	} {
 		for seed := first; seed <= last; seed++ {
@@ -103,7 +106,7 @@ func TestFailoverPauses(t *testing.T) {
 					defer s.Nodes[0].Net.Freeze(false)
 					p := s.pauses(func() {
 						c.fault(s.Nodes[0])
-						time.Sleep(2 * time.Second)
+						time.Sleep(max(2*time.Second, c.own))
 					})
 					t.Logf("pauses: %.2f s; %.2f s", p[0].Seconds(), max(p[1], p[2]).Seconds())
 					if p[0] > c.own || max(p[1], p[2]) > c.others {
@@ -122,9 +125,52 @@ func TestFailoverPauses(t *testing.T) {
 	}
 }
 
+// A disk that was slow a moment ago must not lengthen the failover.
+func TestFailoverAfterSlowSyncs(t *testing.T) {
+	stall := func(length time.Duration, nodes ...*SimNode) {
+		for _, n := range nodes {
+			n.SlowDown(length)
+			time.AfterFunc(600*time.Millisecond, func() { n.SlowDown(time.Millisecond) })
+		}
+		time.Sleep(length + 4*time.Second)
+	}
+	failing := func(s failoverSite) {
+		s.Nodes[0].SlowDown(900 * time.Millisecond)
+		time.Sleep(6 * time.Second)
+	}
+	first, last := testtier.Seeds(t, 1, 1, 50)
+	for _, c := range []struct {
+		name   string
+		leader int // the victim is node 0
+		before func(failoverSite)
+	}{
+		{"the leader stalls", 2, func(s failoverSite) { stall(1500*time.Millisecond, s.Nodes[2]) }},
+		{"the victim leads and is slow", 0, failing},
+		{"the victim follows and is slow", 2, failing},
+		{"all disks stall", 2, func(s failoverSite) { stall(3*time.Second, s.Nodes...) }},
+	} {
+		for seed := first; seed <= last; seed++ {
+			t.Run(fmt.Sprintf("%s/seed=%d", c.name, seed), func(t *testing.T) {
+				runFailoverSite(t, uint64(seed), config.InitLease, c.leader, func(t *testing.T, s failoverSite) {
+					defer s.Nodes[0].Net.Freeze(false)
+					p := s.pauses(func() {
+						c.before(s)
+						s.Nodes[0].Net.Freeze(true)
+						time.Sleep(4 * time.Second)
+					})
+					t.Logf("pauses: %.2f s; %.2f s", p[0].Seconds(), max(p[1], p[2]).Seconds())
+					if slices.Max(p) > 6*time.Second {
+						t.Errorf("want at most 6 s\n%s", s.W.Logs())
+					}
+				})
+			})
+		}
+	}
+}
+
 // Each of these faults outlasts the lease, but no node is silent while the others work.
 func TestShortLeaseToleratesSlowness(t *testing.T) {
-	runFailoverSite(t, 1, config.InitLease, 2, func(t *testing.T, s failoverSite) {
+	runFailoverSite(t, 1, config.MinLease, 2, func(t *testing.T, s failoverSite) {
 		for _, fault := range []struct {
 			name string
 			set  func(on bool)
