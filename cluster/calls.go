@@ -54,6 +54,7 @@ func (m *Member) listen() (err error) {
 	})
 	calls.HandleFunc("POST /peers", m.hearPeer)
 	calls.HandleFunc("POST /process", m.tellProcess)
+	calls.HandleFunc("POST /lapses", m.tellLapses)
 	calls.HandleFunc("POST /report", m.hearReport)
 	calls.HandleFunc("POST /check", m.answerCheck)
 	calls.HandleFunc("POST /pace", m.hearPace)

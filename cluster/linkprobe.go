@@ -26,14 +26,15 @@ type linkProbe struct {
 	conn   *link.Conn // nil while there is none
 }
 
-// roundTrip sends one probe in full segments, and returns how long its answer took.
-func (l *linkProbe) roundTrip() (took time.Duration, err error) {
+// roundTrip sends one probe in full segments, and returns how long its answer took. The probe has so
+// many blocks of probeBytes, or probeBurst of them if it needs a new connection.
+func (l *linkProbe) roundTrip(blocks int) (took time.Duration, err error) {
 	old, owed, sent := l.conn, 0, time.Now()
 	silence := 2 * max(l.m.opt.Heartbeat, probeInterval)
 	narrowed := l.m.endpoint.Narrowed(l.peer)
 	switch {
 	case old != nil:
-		owed, err = l.exchange(old, sent.Add(silence))
+		owed, err = l.exchange(old, blocks, sent.Add(silence))
 		took = time.Since(sent)
 	case narrowed:
 		l.conn, took, err = l.connect(l.m.life, dialTimeout)
@@ -89,7 +90,7 @@ func (l *linkProbe) connect(ctx context.Context, timeout time.Duration) (*link.C
 		return nil, 0, err
 	}
 	sent := time.Now()
-	if _, err := l.exchange(c, deadline); err != nil {
+	if _, err := l.exchange(c, probeBurst, deadline); err != nil {
 		abort(c)
 		return nil, 0, err
 	}
@@ -97,13 +98,13 @@ func (l *linkProbe) connect(ctx context.Context, timeout time.Duration) (*link.C
 }
 
 // exchange sends a probe and reads its answer. It returns how many bytes of that are missing.
-func (l *linkProbe) exchange(c *link.Conn, deadline time.Time) (owed int, err error) {
+func (l *linkProbe) exchange(c *link.Conn, blocks int, deadline time.Time) (owed int, err error) {
 	_ = c.SetDeadline(deadline) // the write reports a closed connection
-	if _, err := c.Write(l.buf); err != nil {
-		return probeBurst, err
+	if _, err := c.Write(l.buf[:blocks*probeBytes]); err != nil {
+		return blocks, err
 	}
-	n, err := io.ReadFull(c, l.buf[:probeBurst])
-	return probeBurst - n, err
+	n, err := io.ReadFull(c, l.buf[:blocks])
+	return blocks - n, err
 }
 
 // answers reports whether the rest of an overdue answer arrives by the deadline. A passed deadline

@@ -87,6 +87,7 @@ type Member struct {
 	faults    atomic.Pointer[faultFinder] // nil without WatchNeeds
 
 	leasing  sync.Mutex // held while lease is replaced
+	lapses   lapses
 	changing fair.Mutex // held while a new identity is derived and saved
 	using    sync.Mutex // held by useIdentity
 

@@ -61,6 +61,8 @@ type Options struct {
 	NodeName func(uuid.UUID) string
 	// OnHandout is told the outcome of each request for a Handout, before the reply is sent. It may be nil.
 	OnHandout func(HandoutAttempt)
+	// OnLapse is told of each Lapse of a second or more, soon after its end. It may be nil.
+	OnLapse func(Lapse)
 }
 
 // Bucket is where a node is configured to store new volumes.

@@ -24,6 +24,10 @@ const (
 	probeInterval = time.Second
 	probeWindow   = 16 // samples
 	echoTimeout   = 10 * time.Second
+
+	// TCP repairs most losses at once, but not that of an exchange's last packet. Short probes
+	// follow each full one, so that such losses show within a minute.
+	shortProbes = 7
 )
 
 // Latency is how fast a node's disk and links have been recently. All nodes run the same probes, so
@@ -62,6 +66,7 @@ func (w window) quartiles() Quartiles {
 type Prober struct {
 	m      *Member
 	stream *link.Stream
+	began  time.Time
 
 	mu                sync.Mutex // guards what follows
 	syncs, scheduling window
@@ -69,6 +74,9 @@ type Prober struct {
 	narrow            map[uuid.UUID]time.Time // since when
 	diskRate          int64
 	late              []time.Duration // of timers since the last sample of scheduling
+
+	syncStalls, schedulingStalls stallLog
+	linkStalls                   map[uuid.UUID]*stallLog
 }
 
 // Probe measures latency for the member's reports until it is closed. syncDisk writes and syncs one
@@ -80,7 +88,8 @@ func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) 
 	}
 	stream.UseSegments(link.FullSegments)
 	p := &Prober{m: m, stream: stream, links: map[uuid.UUID]window{}, narrow: map[uuid.UUID]time.Time{}}
-	m.Measure(func(r *Report) { r.Latency = p.Latency() })
+	p.began, p.linkStalls = time.Now(), map[uuid.UUID]*stallLog{}
+	m.Measure(func(r *Report) { r.Latency, r.Stalls = p.Latency(), p.stalls() })
 	m.done.Go(p.serve)
 	m.done.Go(p.run)
 	m.done.Go(p.probeCPU)
@@ -103,6 +112,20 @@ func (p *Prober) Latency() Latency {
 		l.Narrow[peer] = time.Since(since)
 	}
 	return l
+}
+
+func (p *Prober) stalls() *Stalls {
+	now := time.Now()
+	s := &Stalls{Watched: now.Sub(p.began), Links: map[uuid.UUID][]Stall{}}
+	// The time before the first lease is a start, not a stall.
+	s.Lease = slices.DeleteFunc(p.m.recentLapses(now), func(l Stall) bool { return l.Began >= s.Watched })
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s.Sync, s.Scheduling = p.syncStalls.recent(now), p.schedulingStalls.recent(now)
+	for peer, l := range p.linkStalls {
+		s.Links[peer] = l.recent(now)
+	}
+	return s
 }
 
 func (p *Prober) locked(f func()) {
@@ -157,7 +180,11 @@ func (p *Prober) probeCPU() {
 			return
 		case <-time.After(pause):
 		}
-		p.locked(func() { p.late = append(p.late, time.Since(due)) })
+		now := time.Now()
+		p.locked(func() {
+			p.late = append(p.late, now.Sub(due))
+			p.schedulingStalls.sample(now, now.Sub(due))
+		})
 	}
 }
 
@@ -183,6 +210,7 @@ func (p *Prober) probeDisk(syncDisk func() (time.Duration, error)) {
 			return err
 		})
 		p.locked(func() {
+			p.syncStalls.sample(time.Now(), took)
 			if p.syncs = p.syncs.with(took); err != nil {
 				p.syncs = nil // the journal reports a disk that is full or has failed
 			}
@@ -198,6 +226,7 @@ func (p *Prober) probeLink(peer uuid.UUID) {
 		n, lease := s.Node(peer), s.Lease(peer)
 		if n == nil || n.State == meta.Gone {
 			p.forget(peer)
+			p.locked(func() { delete(p.linkStalls, peer) })
 			return
 		}
 		online := lease != nil && !lease.Expired
@@ -207,7 +236,9 @@ func (p *Prober) probeLink(peer uuid.UUID) {
 			p.forget(peer)
 			continue
 		}
-		switch took, err := l.roundTrip(); {
+		began := time.Now()
+		took, err := p.roundTrip(&l, probeBurst)
+		switch {
 		case err == nil:
 			p.locked(func() {
 				p.links[peer] = p.links[peer].with(took)
@@ -221,7 +252,31 @@ func (p *Prober) probeLink(peer uuid.UUID) {
 		default:
 			p.forget(peer)
 		}
+		for i := 0; i < shortProbes && err == nil && time.Since(began) < stallFloor; i++ {
+			_, err = p.roundTrip(&l, 1)
+		}
 	}
+}
+
+// roundTrip probes a link once, and records a stall. A failure is one, however soon it comes.
+func (p *Prober) roundTrip(l *linkProbe, blocks int) (took time.Duration, err error) {
+	began, connected := time.Now(), l.conn != nil
+	took, err = l.roundTrip(blocks)
+	now := time.Now()
+	waited := now.Sub(began)
+	switch {
+	case err != nil:
+		waited = max(waited, probeInterval)
+	case !connected: // a handshake takes several round trips
+		waited = max(took, waited-stallFloor)
+	}
+	p.locked(func() {
+		if p.linkStalls[l.peer] == nil {
+			p.linkStalls[l.peer] = new(stallLog)
+		}
+		p.linkStalls[l.peer].sample(now, waited)
+	})
+	return took, err
 }
 
 func (p *Prober) forget(peer uuid.UUID) {

@@ -22,6 +22,7 @@ type Report struct {
 	Volumes    map[uuid.UUID]VolumeUse `json:"volumes,omitempty"`     // idle, cold volumes are left out
 	Latency    Latency                 `json:"latency,omitzero"`
 	Faults     []Fault                 `json:"faults,omitempty"`
+	Stalls     *Stalls                 `json:"stalls,omitempty"` // nil from older releases
 }
 
 // VolumeUse is what a volume takes of one node.

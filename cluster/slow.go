@@ -32,6 +32,7 @@ const (
 type slowDetector struct {
 	slow    map[uuid.UUID]string // starts with the previous leader's verdict
 	history map[uuid.UUID]slowHistory
+	began   time.Time // it does not know which nodes were busy before
 }
 
 type slowHistory struct {
@@ -43,7 +44,7 @@ type slowHistory struct {
 // judge returns the slow nodes with the reasons. The map is not modified afterwards.
 func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID]Report) map[uuid.UUID]string {
 	if d.history == nil {
-		d.history = map[uuid.UUID]slowHistory{}
+		d.history, d.began = map[uuid.UUID]slowHistory{}, now
 		for node := range d.slow {
 			d.history[node] = slowHistory{lastSlow: now, probation: firstProbation}
 		}
@@ -64,7 +65,8 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 		if now.Sub(h.lastBusy) < probeWindow*probeInterval/2 { // most samples are from that time
 			floor = busyFloor
 		}
-		c := compareWithPeers(n.ID, reports, floor)
+		calm := min(now.Sub(h.lastBusy), now.Sub(d.began))
+		c := worse(compareWithPeers(n.ID, reports, floor), compareStalls(n.ID, reports, calm))
 		if reason, was := d.slow[n.ID]; was {
 			if c.excess > 0.5 {
 				h.lastSlow = now
@@ -76,7 +78,7 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 			if h.probation = min(2*h.probation, maxProbation); now.Sub(h.lastSlow) > relapseWithin {
 				h.probation = firstProbation
 			}
-			h.lastSlow, slow[n.ID] = now, c.String()
+			h.lastSlow, slow[n.ID] = now, c.reason
 			room--
 		}
 		d.history[n.ID] = h
@@ -96,15 +98,17 @@ func busierThanPeers(node uuid.UUID, reports map[uuid.UUID]Report, loads map[uui
 		loads[node] > max(busyLoad, 2*upperMedian(peerLoads))
 }
 
-// comparison sets one latency of a node against that of its peers.
+// comparison sets one figure of a node against that of its peers.
 type comparison struct {
-	what       string
-	own, peers time.Duration
-	excess     float64 // own, divided by the limit
+	reason string
+	excess float64 // the node's figure, divided by the limit
 }
 
-func (c comparison) String() string {
-	return fmt.Sprintf("%s took %v, against %v on its peers", c.what, c.own.Round(time.Millisecond), c.peers.Round(10*time.Microsecond))
+func worse(a, b comparison) comparison {
+	if b.excess > a.excess {
+		return b
+	}
+	return a
 }
 
 // compareWithPeers returns the worst comparison: of a node's CPU, its disk or its link. A wait for
@@ -122,7 +126,8 @@ func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, floor time.D
 		usual := upperMedian(slices.DeleteFunc(peers, func(d time.Duration) bool { return d == 0 }))
 		limit := max(floor, slowFactor*usual, slowFactor*excuse)
 		if excess := float64(took) / float64(limit); usual > 0 && excess > worst.excess {
-			worst = comparison{what, took, usual, excess}
+			reason := fmt.Sprintf("%s took %v, against %v on its peers", what, took.Round(time.Millisecond), usual.Round(10*time.Microsecond))
+			worst = comparison{reason, excess}
 		}
 	}
 	compare("waiting for the CPU", own.Scheduling.Low, waits, 0)

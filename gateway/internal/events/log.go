@@ -54,8 +54,8 @@ var eventTypes = map[string][]string{
 		"volume_failed", "volume_fenced", "volume_not_deleted", "volume_not_opened", "writes_lost",
 	},
 	"warning": {
-		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "journal_spilled", "login_refused", "lost_writes_reported", "memory_limit_low",
-		"memory_setting_low", "node_down", "rdma_unavailable", "read_cache_media_failed", "read_cache_truncated", "reservations_cleared", "unconfirmed_writes_discarded", "volume_not_pinned", "volume_restored", "webhook_failing", "writers_slowed",
+		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "journal_spilled", "lease_lapsed", "login_refused", "lost_writes_reported", "memory_limit_low",
+		"memory_setting_low", "node_down", "rdma_unavailable", "read_cache_media_failed", "read_cache_truncated", "reservations_cleared", "site_outage", "unconfirmed_writes_discarded", "volume_not_pinned", "volume_restored", "webhook_failing", "writers_slowed",
 	},
 	"info": {
 		"bucket_not_full", "bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "journal_spill_ended", "policy_changed",

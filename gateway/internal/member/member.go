@@ -88,6 +88,7 @@ func Open(o Options) (*Member, error) {
 	if o.Cluster.Listen == "" {
 		return nil, errors.New("this node is a cluster member: start it with --cluster-listen ADDR:PORT, or set cluster.listen in the configuration")
 	}
+	o.Cluster.OnLapse = o.reportLapse
 	raft, err := cluster.Open(o.Cluster)
 	if err != nil {
 		return nil, err
