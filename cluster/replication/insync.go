@@ -18,6 +18,41 @@ type pace struct {
 	due    LSN
 	since  time.Duration // when it last owed nothing older
 	steady time.Duration // it has kept up from then on
+
+	returns  int           // how often it has come back, each time soon after the last
+	returned time.Duration // when it last did
+}
+
+// A replica that leaves again and again waits twice as long from its third return on, up to
+// 2^maxReturnDoublings times ReturnAfter. One that has stayed for relapseFactor times ReturnAfter
+// starts afresh.
+const (
+	maxReturnDoublings = 3
+	relapseFactor      = 12
+)
+
+// relapses returns how often a replica has come back only to leave again soon.
+func (n *Node) relapses(p *peer) int {
+	if p.pace.steady > p.pace.returned+relapseFactor*n.opt.ReturnAfter {
+		return 0
+	}
+	return p.pace.returns
+}
+
+// returnAfter returns how long a replica must keep up before it comes back.
+func (n *Node) returnAfter(p *peer) time.Duration {
+	return n.opt.ReturnAfter << min(max(n.relapses(p)-1, 0), maxReturnDoublings)
+}
+
+// noteReturn counts the return of the replica that a proposed set brings back after it fell behind.
+func (n *Node) noteReturn(set []Member) {
+	for _, m := range set {
+		p := n.peer(m.Node)
+		comesBack := p != nil && slices.Contains(n.cfg.Replicas, m.Node) && !slices.Contains(n.cfg.InSync, m)
+		if comesBack && p.pace.steady > p.pace.returned {
+			p.pace.returns, p.pace.returned = n.relapses(p)+1, n.now
+		}
+	}
 }
 
 // measure brings a replica's pace up to date.
@@ -49,6 +84,7 @@ func (n *Node) review() {
 		if c.set = n.better(); c.set == nil {
 			return
 		}
+		n.noteReturn(c.set)
 	case !c.givenUp && !n.feasible(c.set):
 		c.givenUp = true
 	case n.now < c.asked+n.opt.AskAgain:
@@ -85,7 +121,7 @@ func (n *Node) better() []Member {
 		if !p.streaming || !n.placed(p.id) || slices.Contains(set, m) || !n.keepsUp(m) || n.avoids(p.id) {
 			continue
 		}
-		if fresh := !slices.Contains(n.cfg.Replicas, p.id); !stuck && !fresh && n.now < p.pace.steady+n.opt.ReturnAfter { // a new replica has never left
+		if fresh := !slices.Contains(n.cfg.Replicas, p.id); !stuck && !fresh && n.now < p.pace.steady+n.returnAfter(p) { // a new replica has never left
 			continue
 		}
 		if p.acked < max(o.fence, o.news.commit) { // it has to hold all that may be committed without it
