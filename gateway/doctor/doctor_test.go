@@ -77,6 +77,8 @@ func TestPeers(t *testing.T) {
 	cluster := api.Cluster{Nodes: []api.ClusterNode{{Address: l.Addr().String()}}}
 	expect(t, OK, "connected", checkPeers(t.Context(), cluster)...)
 	expect(t, Failed, "drops large packets", checkPeers(t.Context(), cluster, cluster.Nodes[0].ID)...)
+	cluster.Nodes[0].Unfit = &api.Unfit{Cause: api.UnfitSpeed, Reason: "its network stalled 9 times"}
+	expect(t, Warning, "stalled 9 times", checkPeers(t.Context(), cluster)...)
 	l.Close()
 	expect(t, Failed, l.Addr().String(), checkPeers(t.Context(), cluster)...)
 }

@@ -35,6 +35,11 @@ func checkPeers(ctx context.Context, cluster api.Cluster, narrow ...string) []Fi
 					"give both nodes' interfaces, and every switch port between them, the same MTU"}
 				return
 			}
+			if n.Unfit != nil && n.Unfit.Cause == api.UnfitSpeed {
+				found[i] = Finding{"peer", Warning, fmt.Sprintf("node %s at %s accepts connections, but %s", name, n.Address, n.Unfit.Reason),
+					"check that node's CPU load, disks, cable and switch port"}
+				return
+			}
 			found[i] = Finding{"peer", OK, fmt.Sprintf("node %s at %s: connected in %v", name, n.Address, time.Since(start).Round(time.Microsecond)), ""}
 		})
 	}

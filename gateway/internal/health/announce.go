@@ -95,6 +95,14 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		a.refreshed = now
 	}
 	for _, p := range problems {
+		// A node whose link flaps is slow and down in turn, and may be neither for long. Its time as a
+		// slow node runs on while it is down.
+		if node, down := strings.CutPrefix(p.ID, string(api.ProblemNodeDown)+":"); down {
+			slow := string(api.ProblemNodeSlow) + ":" + node
+			if since, timed := a.changing[slow]; timed {
+				changing[slow] = since
+			}
+		}
 		if p.Code == api.ProblemWebhookFailing { // it would arrive only when it is over
 			continue
 		}

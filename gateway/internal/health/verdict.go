@@ -21,7 +21,8 @@ func (e *evaluation) slowNode(n *api.NodeOverview) {
 	}
 	f, _ := e.problem(api.ProblemNodeSlow, n.ID)
 	f.on(n.ID).Command = "isergate status"
-	f.Next = "Check its CPU load, its journal disk and its network, and stop no other node. It returns to service by itself once it is fast again."
+	f.Next = "Check its CPU load, its disks and its network (cable, switch port and error counters), and stop no other node. " +
+		"It returns to service by itself once it has stayed fast for a while, which is longer after each relapse."
 	f.summarize = func(volumes string) string {
 		text := fmt.Sprintf("Node %s is slow: %s.", e.name(n.ID), reason)
 		if len(f.Volumes) > 0 {
