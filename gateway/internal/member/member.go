@@ -94,7 +94,7 @@ func Open(o Options) (*Member, error) {
 		return nil, err
 	}
 	m := &Member{Raft: raft, opt: o, log: o.Logger, agreed: catalog.NewAgreed(raft, o.Logger)}
-	m.pauses = newPauseDetector(func() time.Duration { return pauseLimit(raft) })
+	m.pauses = newPauseDetector(pauseLimit(o.Cluster.Lease))
 	m.catalog = catalog.Shared(m.agreed)
 	stream := func(protocol string) (s *link.Stream) {
 		if err == nil {

@@ -8,7 +8,7 @@ import (
 // Whoever asks after a long silence hears of it, also before the pulse has beaten again, and for ever; who came after it is not concerned.
 func TestPauseDetector(t *testing.T) {
 	const longSilence, pulseEvery = maxPause, maxPause / pulsesPerLimit
-	p := newPauseDetector(func() time.Duration { return longSilence })
+	p := newPauseDetector(longSilence)
 	began := p.beat.Load().From
 	at := func(d time.Duration) time.Time { return began.Add(d) }
 	check := func(what string, since, now time.Duration, want bool) {
