@@ -41,7 +41,7 @@ type part struct {
 var parts = []part{
 	{name: "ci", lane: alone, shell: ".ci/run"},
 	{name: "test-system", release: true, lane: alone, shell: "make test-system"},
-	{name: "soak-lease", lane: alone, tier: testtier.Soak, match: ` TestLeaseSoak$`},
+	{name: "soak-lease", lane: alone, tier: testtier.Soak, match: ` TestLeaseSoak`},
 	{name: "upgrades", release: true, tier: testtier.Releases, match: ` TestRollingUpgrade(|FromLastRelease)$`},
 	{name: "upgrades-other", tier: testtier.Releases},
 	{name: "long-browser", tier: testtier.Long, match: `/e2e Test(Dashboard|Problems)`},
