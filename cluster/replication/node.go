@@ -311,6 +311,9 @@ func (n *Node) Synced(m Mark) {
 // Release gives up the records up to lsn, as far as they are committed: the node's copy of the volume has them, and so has the bucket. It returns up to where they are given up now.
 // The next Ready has a standing in Writes, in any case. Once the journal has synced it, it may drop what it wrote before that and before its first record behind the LSN returned.
 func (n *Node) Release(lsn LSN) LSN {
+	if o := n.owner; o != nil { // only committed records are uploaded, which a restarted owner has forgotten
+		n.committed = max(n.committed, min(lsn, o.news.object, o.fence-1, n.synced))
+	}
 	n.state.Log.release(min(lsn, n.committed))
 	n.stand()
 	n.released()

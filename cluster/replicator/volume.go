@@ -453,7 +453,9 @@ func (v *Volume) lost(l *lane) {
 	defer v.mu.Unlock()
 	l = cmp.Or(l.main, l)
 	if now := time.Now(); slices.Contains(v.lanes, l) && v.tick(now) {
-		v.node.Release(replication.LSN(v.replica.Stored()))
+		stored := replication.LSN(v.replica.Stored())
+		v.node.Stored(stored) // also before the owner serves, for which it may need this replica
+		v.node.Release(stored)
 		v.drop(l)
 		v.work(now)
 	}
