@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -245,14 +247,34 @@ func (p *layout) relieve(v *meta.Volume, c *meta.Configuration) (in, out []uuid.
 	return in, out
 }
 
-// Place fills the placement of a new volume, the first node of which begins and owns it: this one if it can, otherwise the one that owns fewest. It is called in the function that Update is given, with
+// Place fills the placement of a new volume, the first node of which begins and owns it: this one if it can, otherwise the one that owns fewest, of those that answer. It is called in the function that Update is given, with
 // the draft that the volume is then put into. An error that is meta.ErrRefused says that no node can begin a volume now.
-func (m *Member) Place(s *meta.State, v *meta.Volume) error { return begin(s, v, m.node, m.Verdicts()) }
+func (m *Member) Place(s *meta.State, v *meta.Volume) error {
+	silent, _ := m.Silent()
+	absent := slices.Clone(silent)
+	for {
+		err := begin(s, v, m.node, m.Verdicts(), absent...)
+		if err != nil || v.Placement[0] == m.node || m.answers(v.Placement[0]) {
+			return err
+		}
+		absent = append(absent, v.Placement[0])
+	}
+}
 
-func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID]Verdict) error {
+// answers reports whether a peer is running now. Its lease does not prove that, and a volume that
+// begins on a dead node has no replica that could take over.
+func (m *Member) answers(node uuid.UUID) bool {
+	ctx, cancel := context.WithTimeout(m.life, max(m.SilenceTimeout(node), m.opt.slowNodeTimeout()))
+	defer cancel()
+	err := m.post(ctx, node, "/ping", nil, new(struct{}))
+	return err == nil || errors.As(err, new(statusError)) // an older release refuses the call
+}
+
+// begin places a new volume. Absent nodes count as offline, although they have a lease.
+func begin(s *meta.State, v *meta.Volume, self uuid.UUID, verdicts map[uuid.UUID]Verdict, absent ...uuid.UUID) error {
 	all := survey(s, func(node uuid.UUID) fitness {
 		l := s.Lease(node)
-		held := l != nil && !l.Expired
+		held := l != nil && !l.Expired && !slices.Contains(absent, node)
 		return fitness{healthy: held, steady: held, slow: verdicts[node].Cause != ""}
 	})
 	owned := s.Owned()
