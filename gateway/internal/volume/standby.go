@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
 // Follow opens a follower of another site's volume, unless this site has it or is restoring it. It
@@ -31,10 +32,13 @@ func (s *Set) Follow(ctx context.Context, config cache.VolumeConfig) (*cache.Fol
 
 // Release gives an unmapped volume up to another site. It drops all local data, so the caller must
 // have secured the dirty data. Unlike a deletion it ignores protection, and records nothing in the
-// bucket that would allow a purge.
-func (v *Volume) Release(ctx context.Context) error {
+// bucket that would allow a purge. It fails if the site no longer has the role that called for it.
+func (v *Volume) Release(ctx context.Context, role catalog.Standby) error {
 	s := v.set
 	err := s.opt.Ownership.Remove(v.ID, func(state *catalog.State) error {
+		if state.Standby != role {
+			return rules.Conflict("volume %s stays at this site, because the site's role has changed", v.Name())
+		}
 		if entry := state.VolumeByID(v.ID); entry != nil {
 			if err := checkUnmapped(state, entry); err != nil {
 				return err

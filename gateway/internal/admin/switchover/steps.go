@@ -126,7 +126,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 			}
 		}
 		if err == nil {
-			err = v.Release(ctx)
+			err = v.Release(ctx, site)
 		}
 		if err != nil {
 			resume()
@@ -135,7 +135,7 @@ func (a *Service) StandbyStep(ctx context.Context, r api.StandbyStep) (out api.S
 	case stepCompare:
 		return a.compare(ctx, engine, r.URL)
 	case stepYield:
-		return a.yield(ctx, v, engine, r)
+		return a.yield(ctx, v, engine, site, r)
 	}
 	return out, rules.Invalid("unknown step %.40q", r.Step)
 }
@@ -199,7 +199,7 @@ func (a *Service) compare(ctx context.Context, engine *cache.Volume, url string)
 }
 
 // yield compares again once no command can change the volume any more.
-func (a *Service) yield(ctx context.Context, v *volume.Volume, engine *cache.Volume, r api.StandbyStep) (out api.StandbyStepResult, err error) {
+func (a *Service) yield(ctx context.Context, v *volume.Volume, engine *cache.Volume, site catalog.Standby, r api.StandbyStep) (out api.StandbyStepResult, err error) {
 	if err := a.opt.FenceVolume(ctx, r.Volume); err != nil {
 		return out, err
 	}
@@ -227,7 +227,7 @@ func (a *Service) yield(ctx context.Context, v *volume.Volume, engine *cache.Vol
 		out.Warnings = []string{text}
 		a.opt.Events.Emit("warning", "volume_set_aside", v.ID, text)
 	}
-	return out, v.Release(ctx)
+	return out, v.Release(ctx, site)
 }
 
 // promoteVolume is a restore that continues from the follower's map.
