@@ -237,6 +237,22 @@ var mutants = []mutant{
 		test: test{pkg: "./objectstore", run: "TestDirSyncs"},
 	},
 
+	// A restart or a failover loses nothing, and reports no loss that did not happen.
+	{
+		name: "an owner without a lease takes its successor's epoch for a set-back",
+		file: "cache/start.go",
+		from: "v.replicator().Current() != nil; {",
+		to:   "false; {",
+		test: engine("TestOnlyALeaseProvesASetBack"),
+	},
+	{
+		name: "a restarted node gives up a volume that may have degraded",
+		file: "cluster/restart.go",
+		from: "p.Ack < cache.Quorum || p.OnUnmet == cache.Degrade {",
+		to:   "p.Ack < cache.Quorum {",
+		test: test{pkg: "./cluster", run: "TestRestartKeepsLeaseBelowQuorum"},
+	},
+
 	// Commands that another node forwards.
 	{
 		name: "forwarding: an owner is ready before the commands of the connection before have ended",

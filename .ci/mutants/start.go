@@ -28,9 +28,16 @@ func init() {
 		{
 			name: "start: a replica cuts records silently after an unverified start",
 			file: "gateway/internal/member/unverified.go",
-			from: "if start.Lacks(cut.Tail) {",
-			to:   "if start.Lacks(cut.Tail) && false {",
+			from: "if start.Lacks(cut.Committed) {",
+			to:   "if start.Lacks(cut.Committed) && false {",
 			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestUnverifiedStartReportsALoss"},
+		},
+		{
+			name: "start: a cut of uncommitted records opens writes_lost",
+			file: "gateway/internal/member/unverified.go",
+			from: "if start.Lacks(cut.Committed) {",
+			to:   "if start.Lacks(cut.Tail) {",
+			test: test{pkg: "./gateway/internal/scenario/cluster", run: "TestStaggeredStopRaisesNoAlarm"},
 		},
 	}...)
 }
