@@ -61,6 +61,8 @@ func TestClusterOutlastsFullDisks(t *testing.T) {
 			n.DiskFull.Store(false)
 		}
 		s.awaitWrite(owner, time.Minute)
+		// Two nodes suffice for that write. The third ends its sessions until its journal tries again.
+		Until(t, "the other journal has room", func() bool { return other.Gateway().Parts.Engine.JournalStalled() == 0 })
 		s.disk.MustHoldAt(other, 'b')
 		time.Sleep(time.Minute)
 		s.expect(t, 3)
