@@ -5,22 +5,31 @@ import (
 	"time"
 )
 
-// withLongLease returns a farm on slow disks, and a follower whose lease has grown.
-func withLongLease(t *testing.T) (*farm, *node) {
-	f := founded(t, 3)
-	n := without(f.nodes, f.leader(f.nodes...))[0]
-	f.slowDown(3*heartbeat, f.nodes...) // below StallAfter, because the probes stay fast
-	f.until("a long lease", func() bool { return n.member.Lease().Left(time.Now()) >= 3*n.opt.Lease })
-	return f, n
+// withLongLease stalls all journals until a follower has a long lease. endStall returns once
+// that node has the usual pace again.
+func withLongLease(t *testing.T) (f *farm, n *node, endStall func()) {
+	f = founded(t, 3)
+	n = without(f.nodes, f.leader(f.nodes...))[0]
+	stall := make(chan struct{})
+	for _, x := range f.nodes {
+		go func() {
+			_ = x.member.pace.journal.measure(1, func() error { <-stall; return nil })
+			_ = x.member.pace.journal.measure(1, func() error { return nil })
+		}()
+	}
+	f.until("a long lease", func() bool { return n.member.Lease().Left(time.Now()) >= 20*n.opt.Lease })
+	return f, n, func() {
+		close(stall)
+		f.until("the usual pace", func() bool { return n.member.leaseLength() == n.opt.Lease })
+	}
 }
 
 func TestLeaseShrinksWithThePace(t *testing.T) {
 	inSimulatedTime(t, func(t *testing.T) {
-		f, n := withLongLease(t)
-		f.slowDown(0, f.nodes...)
+		_, n, endStall := withLongLease(t)
 		m := n.member
-		f.until("the usual pace", func() bool { return m.leaseLength() == n.opt.Lease })
-		time.Sleep(4 * heartbeat) // a slow write may still be in progress
+		endStall()
+		time.Sleep(heartbeat)
 		if left := m.Lease().Left(time.Now()); left <= 0 || left > n.opt.Lease {
 			t.Errorf("%v is left of the lease, want up to %v", left, n.opt.Lease)
 		}
@@ -33,14 +42,13 @@ func TestLeaseShrinksWithThePace(t *testing.T) {
 // M6: the cluster decides a short renewal, and its holder is cut off before it hears of that.
 func TestUnansweredRenewalLeavesOneOwner(t *testing.T) {
 	inSimulatedTime(t, func(t *testing.T) {
-		f, n := withLongLease(t)
+		f, n, endStall := withLongLease(t)
 		m, others := n.member, without(f.nodes, n)
 		v, leader := f.volume("v", n, others[0], others[1]), f.leader(f.nodes...).member
 
 		// No renewal is sent while the pace falls, so the next one is the first short one.
 		n.stalled.Store(int64(time.Hour))
-		f.slowDown(0, f.nodes...)
-		f.until("the usual pace", func() bool { return m.leaseLength() == n.opt.Lease })
+		endStall()
 		long := m.Lease()
 		release := n.disk.stall() // it cannot apply the renewal
 		defer release()

@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"math/rand/v2"
+	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -25,18 +27,18 @@ func TestRoundsMeetWhateverTheClocksShow(t *testing.T) {
 }
 
 func TestIdleNodesShareTheirAppends(t *testing.T) {
-	inSimulatedTime(t, func(t *testing.T) {
+	// With several threads, Raft may wake between two entries of a round, and append it in two parts.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
 		const count = 100
 		f := founded(t, 3)
 		leader := f.leader(f.nodes...)
 		entries, appends := leader.raft().LastIndex(), leader.disk.appends.Load()
 		time.Sleep(count * leader.opt.Lease / 4)
 		entries, appends = leader.raft().LastIndex()-entries, leader.disk.appends.Load()-appends
-		// Raft may wake between two entries of a round, and then appends it in two parts.
-		if entries < 3*(count-1) || appends > 2*(count+1) {
+		if entries < 3*(count-1) || appends > count*5/4 {
 			t.Errorf("%d rounds had %d entries in %d appends", count, entries, appends)
 		}
-		t.Logf("%d entries in %d appends", entries, appends)
 	})
 }
 
