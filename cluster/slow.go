@@ -65,7 +65,10 @@ func (d *slowDetector) judge(now time.Time, s *meta.State, reports map[uuid.UUID
 		if now.Sub(h.lastBusy) < probeWindow*probeInterval/2 { // most samples are from that time
 			floor = busyFloor
 		}
-		calm := min(now.Sub(h.lastBusy), now.Sub(d.began))
+		calm := now.Sub(h.lastBusy)
+		if d.slow[n.ID] == "" { // otherwise an earlier leader has already counted its stalls
+			calm = min(calm, now.Sub(d.began))
+		}
 		c := worse(compareWithPeers(n.ID, reports, floor), compareStalls(n.ID, reports, calm))
 		if reason, was := d.slow[n.ID]; was {
 			if c.excess > 0.5 {

@@ -19,8 +19,8 @@ type stalling struct {
 	busy, down, old bool          // old: it runs a release that reports no stalls
 }
 
-// stallVerdicts plays a cluster second by second. It returns for each node the seconds at which it
-// became slow or recovered.
+// stallVerdicts plays a cluster second by second, with a new leader at 135 s. It returns for each
+// node the seconds at which it became slow or recovered.
 func stallVerdicts(nodes, seconds int, at func(node, second int) stalling) [][]int {
 	type process struct {
 		began            time.Time
@@ -66,6 +66,9 @@ func stallVerdicts(nodes, seconds int, at func(node, second int) stalling) [][]i
 				r.Stalls = nil
 			}
 			reports[s.Nodes[i].ID] = r
+		}
+		if second == 135 {
+			d = slowDetector{slow: d.slow}
 		}
 		slow := d.judge(now, s, reports)
 		for i, n := range s.Nodes {
