@@ -192,6 +192,7 @@ func (s *simulation) finish() {
 			s.finishSite(simTurn{simulation: s, site: site})
 		}
 	}
+	s.lastDisturbance()
 	s.setBackNodes()
 	s.watchesAlarms = false // disasters follow
 	if s.checkBuckets(); s.seed%theftEvery != theftSeed || !s.stealToken() {

@@ -108,7 +108,8 @@ type simTurn struct {
 }
 
 func siteActions() []simAction {
-	return slices.Concat(creationActions(), accessActions(), mirrorActions(), standbyActions(), upkeepActions(), clusterActions(), repairActions(), faultActions())
+	return slices.Concat(creationActions(), accessActions(), mirrorActions(), standbyActions(), upkeepActions(), clusterActions(), repairActions(),
+		faultActions(), disturbanceActions())
 }
 
 func copyActions() []simAction {
