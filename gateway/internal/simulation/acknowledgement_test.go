@@ -104,6 +104,7 @@ func (t simTurn) cloneAlone() {
 		}
 	}
 	defer mend()
+	defer t.site.noteBucketFault()
 	for _, n := range peers {
 		n.LoseBuckets(0)
 	}

@@ -19,13 +19,15 @@ type faultTimes struct{ node, bucket time.Time }
 
 func (site *modelSite) noteNodeFault() { site.lastFault.node = time.Now() }
 
+func (site *modelSite) noteBucketFault() { site.lastFault.bucket = time.Now() }
+
 // noteFaults records the present faults. It must be called before one ends.
 func (site *modelSite) noteFaults() {
 	if site.faulty != nil || len(site.drained) > 0 || len(site.working()) < len(site.Nodes) {
 		site.noteNodeFault()
 	}
 	if site.faulty != nil || len(site.outages) > 0 {
-		site.lastFault.bucket = time.Now()
+		site.noteBucketFault()
 	}
 }
 
