@@ -82,7 +82,7 @@ func TestReplacementCanBeInterruptedRepeatedly(t *testing.T) {
 // The new node loses its disk at the moment at which it has removed the old one.
 func TestReplacedNameIsNeverUnknown(t *testing.T) {
 	RunWorld(t, 1, func(w *SimWorld) {
-		shortLease := func(c *config.Config) { c.Cluster.Lease = config.InitLease }
+		shortLease := func(c *config.Config) { c.Cluster.Lease = config.RecommendedLease }
 		t, site := w.T, w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Configure: shortLease})
 		n, live := site.Nodes[2], site.Nodes[0]
 		time.Sleep(RecordDelay)

@@ -83,7 +83,7 @@ const siteMutants = "'^(sites|theft):'"
 // find little, so raise it by 100,000 for each release.
 const firstSiteSeed = 9_100_001
 
-// initLease gives the clusters of a test the lease that "isergate init" writes: config.InitLease.
+// initLease gives the clusters of a test the lease that "isergate init" writes: config.RecommendedLease.
 const initLease = "ISERGATE_LEASE=2s"
 
 // siteSeeds returns a range of seeds that begins offset seeds after firstSiteSeed.

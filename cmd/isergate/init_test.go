@@ -73,7 +73,7 @@ func TestInit(t *testing.T) {
 	if got := c.Portals[0].Listen + c.Cluster.Listen + c.API.Listen + c.Dashboard.Listen + c.Metrics.Listen; strings.ReplaceAll(got, "127.0.0.1", "") != ":1:2:3:4:5" {
 		t.Errorf("listeners: %s", got)
 	}
-	if c.Cluster.Lease != config.InitLease {
+	if c.Cluster.Lease != config.RecommendedLease {
 		t.Errorf("a further node has the lease %v", c.Cluster.Lease)
 	}
 	if p := c.Cost.EgressPerGiB; p == nil || *p != 0 {

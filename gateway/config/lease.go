@@ -13,9 +13,14 @@ const (
 	MaxLease     = 15 * time.Second
 )
 
-// InitLease is the lease that "isergate init" gives a new site. A lease of 1 s would shorten a
+// RecommendedLease is the lease that "isergate init" gives a new site. A lease of 1 s would shorten a
 // failover by a second, but double what an idle node writes, and halve the stall that goes unnoticed.
-const InitLease = 2 * time.Second
+const RecommendedLease = 2 * time.Second
+
+// InitLease is the lease that "isergate init" wrote in release 0.6.0.
+//
+// Deprecated: use RecommendedLease.
+const InitLease = time.Second
 
 func (c *Cluster) completeLease(fault faultFunc) {
 	if c.Lease = cmp.Or(c.Lease, DefaultLease); c.Lease < MinLease || c.Lease > MaxLease {

@@ -27,7 +27,7 @@ type Pricing struct {
 // values, including bucket.url. The caller lays them over d afterwards.
 func NewSite(d, given *sitesetup.Document) Pricing {
 	d.Set("metrics.no_volume_histograms", "true")
-	d.Set("cluster.lease", config.InitLease.String())
+	d.Set("cluster.lease", config.RecommendedLease.String())
 	pricing := setPrices(d, given)
 	period := freeReadPeriod
 	if pricing.EgressPerGiB > 0 {

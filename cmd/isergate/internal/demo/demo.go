@@ -126,7 +126,7 @@ func (s *site) setUp(ctx context.Context) error {
 	rand.Read(key[:])
 	err := cmp.Or(
 		os.WriteFile(s.keyFile(), fmt.Appendf(nil, "%x\n", key), 0o600),
-		os.WriteFile(s.configFile(), fmt.Appendf(nil, nodeConfig, config.InitLease, s.keyFile()), 0o600))
+		os.WriteFile(s.configFile(), fmt.Appendf(nil, nodeConfig, config.RecommendedLease, s.keyFile()), 0o600))
 	if err != nil {
 		return err
 	}

@@ -15,7 +15,7 @@ func TestFailoverWithLastRelease(t *testing.T) {
 	testtier.Releases.Only(t)
 	released := testtier.LastRelease().Binary(t)
 	lease := func(g *gatewayProcess) {
-		g.putFile("isergate.yaml", smallCache+fmt.Sprintf("cluster: {lease: %v}\n", config.InitLease))
+		g.putFile("isergate.yaml", smallCache+fmt.Sprintf("cluster: {lease: %v}\n", config.RecommendedLease))
 	}
 	c := &rollingUpgrade{t: t, nodes: startNodes(t, "file://"+t.TempDir(), 1, nil, lease, func(g *gatewayProcess) { g.program = released })}
 	_, c.rng = crashRounds(t, 1)

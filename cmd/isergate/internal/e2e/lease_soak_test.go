@@ -37,7 +37,7 @@ func TestLeaseSoak(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lease, bucket := cmp.Or(os.Getenv("ISERGATE_LEASE"), config.InitLease.String()), t.TempDir()
+	lease, bucket := cmp.Or(os.Getenv("ISERGATE_LEASE"), config.RecommendedLease.String()), t.TempDir()
 	if disk := new(unix.Statfs_t); unix.Statfs(bucket, disk) != nil || disk.Type == unix.TMPFS_MAGIC {
 		t.Fatal("set TMPDIR to a directory on a disk")
 	}

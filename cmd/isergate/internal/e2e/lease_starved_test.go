@@ -22,7 +22,7 @@ func TestLeaseSoakWithoutCPU(t *testing.T) {
 	testtier.Soak.Only(t)
 	const loops, length, perSecond = 60, 2 * time.Minute, 4
 	c := startNodes(t, "file://"+t.TempDir(), 3, newNetwork(t), func(g *gatewayProcess) {
-		g.putFile("isergate.yaml", smallCache+fmt.Sprintf("cluster: {lease: %v}\n", config.InitLease))
+		g.putFile("isergate.yaml", smallCache+fmt.Sprintf("cluster: {lease: %v}\n", config.RecommendedLease))
 	})
 	c.create()
 	opened := func() (sum int) {

@@ -96,8 +96,8 @@ func TestFailoverPauses(t *testing.T) {
 		{"killed", (*SimNode).Kill, 2, config.MinLease, 1500 * time.Millisecond, time.Second},
 		{"killed leader", (*SimNode).Kill, 0, config.MinLease, 1500 * time.Millisecond, time.Second},
 		{"restarted leader", restart, 0, config.MinLease, 1500 * time.Millisecond, time.Second},
-		{"frozen, with init's lease", freeze, 2, config.InitLease, 3 * time.Second, 2 * time.Second},
-		{"frozen leader, with init's lease", freeze, 0, config.InitLease, 3 * time.Second, 2 * time.Second},
+		{"frozen, with init's lease", freeze, 2, config.RecommendedLease, 3 * time.Second, 2 * time.Second},
+		{"frozen leader, with init's lease", freeze, 0, config.RecommendedLease, 3 * time.Second, 2 * time.Second},
 		{"restarted with a long lease", restart, 2, config.MaxLease, 1500 * time.Millisecond, time.Second},
 	} {
 		for seed := first; seed <= last; seed++ {
@@ -151,7 +151,7 @@ func TestFailoverAfterSlowSyncs(t *testing.T) {
 	} {
 		for seed := first; seed <= last; seed++ {
 			t.Run(fmt.Sprintf("%s/seed=%d", c.name, seed), func(t *testing.T) {
-				runFailoverSite(t, uint64(seed), config.InitLease, c.leader, func(t *testing.T, s failoverSite) {
+				runFailoverSite(t, uint64(seed), config.RecommendedLease, c.leader, func(t *testing.T, s failoverSite) {
 					defer s.Nodes[0].Net.Freeze(false)
 					p := s.pauses(func() {
 						c.before(s)

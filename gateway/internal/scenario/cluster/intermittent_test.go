@@ -15,7 +15,7 @@ import (
 func runInitSite(t *testing.T, witness bool, test func(*testing.T, slowSite)) {
 	RunWorld(t, 1, func(w *SimWorld) {
 		s := slowSite{WorldSite: w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Configure: func(c *config.Config) {
-			c.Cluster.Lease, c.Cluster.Witness = config.InitLease, witness && c.Name == "a3"
+			c.Cluster.Lease, c.Cluster.Witness = config.RecommendedLease, witness && c.Name == "a3"
 		}})}
 		s.disk = WorldDisk(s.Nodes[0], api.CreateVolume{Ack: "quorum"})
 		NoError(w.T, RetrySimulated(s.Redundant))

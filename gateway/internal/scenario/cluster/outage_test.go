@@ -36,12 +36,12 @@ func TestOutageLeavesOneEvent(t *testing.T) {
 			}
 			for i, text := range texts {
 				length, err := time.ParseDuration(regexp.MustCompile(`for (\S+),`).FindStringSubmatch(text)[1])
-				if err != nil || length < lengths[i]-config.InitLease || length > lengths[i]+3*time.Second {
+				if err != nil || length < lengths[i]-config.RecommendedLease || length > lengths[i]+3*time.Second {
 					t.Errorf("%s: %q, want about %v", n.Name, text, lengths[i])
 				}
 			}
 		}
-		gap(config.InitLease, s.Nodes...) // too brief
+		gap(config.RecommendedLease, s.Nodes...) // too brief
 		gap(7*time.Second, s.Nodes...)
 		gap(5*time.Second, s.Nodes[2])
 		expect(s.Nodes[0], "lease_lapsed")

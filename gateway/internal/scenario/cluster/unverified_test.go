@@ -69,7 +69,7 @@ func TestStaggeredStopRaisesNoAlarm(t *testing.T) {
 			RunWorld(t, 1, func(w *SimWorld) {
 				t := w.T
 				site := w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Configure: func(cfg *config.Config) {
-					cfg.Cluster.Lease, cfg.Cluster.Witness = config.InitLease, c.witness && cfg.Name == "a3"
+					cfg.Cluster.Lease, cfg.Cluster.Witness = config.RecommendedLease, c.witness && cfg.Name == "a3"
 				}})
 				reader := WorldDisk(site.Nodes[0], api.CreateVolume{Ack: "quorum"})
 				NoError(t, RetrySimulated(site.Redundant))
