@@ -467,6 +467,9 @@ func (e *Engine) logForgotten(ctx context.Context, id uuid.UUID) error {
 
 // markClean makes it durable that nothing was in flight when the engine closed. What is to be found out of volumes that it had not opened yet, the next one finds out.
 func (e *Engine) markClean(ctx context.Context) error {
+	if slices.ContainsFunc(e.all(), (*Volume).lostInCrash) {
+		return nil // the next start must still report that
+	}
 	n := note{Clean: true}
 	e.mu.Lock()
 	for id, r := range e.replayed {

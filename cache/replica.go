@@ -137,7 +137,18 @@ func (r *Replica) Fence(epoch uint64, lsn LSN, mark uint64, whole bool) error {
 	if early := p.Ack < Quorum || p.OnUnmet == Degrade; early && !whole {
 		return r.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("node %s took the volume over from %s: writes after LSN %d that were acknowledged below quorum may be lost, %s", node, was, lsn-1, p.flushedInFailover()))
 	}
+	if v.lostInCrash() {
+		return r.FenceAfterLoss(epoch, lsn, mark, fmt.Sprintf("node %s stopped without closing its journal: writes after LSN %d that were acknowledged at memory and not flushed may be lost", node, lsn-1))
+	}
 	return r.begin(epoch, lsn, mark, false)
+}
+
+// lostInCrash reports whether this node crashed in the volume's newest epoch, while it acknowledged
+// writes at memory. Those may be in no journal.
+func (v *Volume) lostInCrash() bool {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return v.crashedIn != 0 && v.crashedIn == v.epoch
 }
 
 // FenceAfterLoss is Fence for an owner that may not have everything that was acknowledged, at any level: the generation rises, the next flush fails, and an event says why.

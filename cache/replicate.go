@@ -114,6 +114,11 @@ func (e *Engine) Replicate(ctx context.Context, cfg VolumeConfig, start func(*Re
 		v.lastOwner = e.opt.Node
 	}
 	v.segs.list, v.endedEpoch = r.segs, r.ended
+	crashed := r.open || !e.clean
+	owned := v.lastOwner == e.opt.Node && r.ended != v.epoch && !r.detached
+	if crashed && owned && cfg.Policy.Effective(cfg.WriteThrough).Ack == Memory {
+		v.crashedIn = v.epoch
+	}
 	v.down.Store(&work.Outage{State: work.Standby, Err: ErrStandby}) // from here on the map may be saved
 	if err := e.register(v); err != nil {
 		return nil, err

@@ -84,6 +84,7 @@ type Volume struct {
 	endTerm     context.CancelFunc // guarded by mu; may be called again
 	standing    Standing           // guarded by mu: the newest that the journal has
 	lastOwner   uuid.UUID          // guarded by mu: node that began the newest epoch
+	crashedIn   uint64             // see lostInCrash; set before the volume is registered
 	endedEpoch  uint64             // guarded by mu: of the newest end record
 	history     logHistory         // guarded by mu
 	inFlight    inFlight

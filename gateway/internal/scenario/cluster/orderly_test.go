@@ -215,3 +215,59 @@ func TestLossAroundOrderlyStopIsReported(t *testing.T) {
 		})
 	}
 }
+
+// A write at memory can be in no journal at all, so even the same node may resume the volume without it.
+func TestCrashOfAnOwnerAtMemoryIsReported(t *testing.T) {
+	for name, c := range map[string]struct {
+		end  func(*SimNode)
+		lost bool
+	}{
+		"it crashes": {(*SimNode).Crash, true},
+		"it crashes, starts without quorum and stops": {func(n *SimNode) {
+			n.Crash()
+			NoError(n.Site.W.T, errors.Join(n.Start(), n.Stop()))
+		}, true},
+		"it stops": {func(n *SimNode) { NoError(n.Site.W.T, n.Stop()) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			RunWorld(t, 1, func(w *SimWorld) {
+				s := newEarlyAckSite(w, "abc")
+				s.ownAll(0)
+				s.write()
+				atLocal, atMemory := s.disks[0], s.disks[1]
+				s.Nodes[1].Crash()
+				s.Nodes[2].Crash()
+				s.Nodes[0].SyncDelay.Store(int64(100 * time.Millisecond))
+				NoError(w.T, atMemory.Write(0, make([]byte, 4096), false))
+				c.end(s.Nodes[0])
+				s.each((*SimNode).Start, 0, 1, 2)
+				s.awaitServed()
+				if owner, _ := s.OwnerAndOther("v1"); owner != s.Nodes[0] {
+					w.T.Fatalf("%s has taken over", owner.Name)
+				}
+				if err := atMemory.Flush(); (err != nil) != c.lost {
+					w.T.Errorf("the first flush returns %v, want a reported loss: %t\n%s", err, c.lost, w.Logs())
+				}
+				NoError(w.T, errors.Join(atMemory.Flush(), atLocal.Flush()))
+			})
+		})
+	}
+}
+
+func TestRestoreAfterACrashReportsNoLoss(t *testing.T) {
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, ctx, bucket := w.T, w.T.Context(), w.NewBucket("first")
+		n := w.NewSite("a", SiteOptions{Bucket: bucket, Nodes: 3}).Nodes[0]
+		NoError(t, ErrorOf(n.Client.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20, Ack: "memory"})))
+		NoError(t, n.Client.DeleteVolume(ctx, "v", api.DeleteVolume{}))
+		n.Crash()
+		NoError(t, n.Start())
+		NoError(t, RetrySimulated(func() error {
+			return ErrorOf(n.Client.RestoreVolume(ctx, api.RestoreVolume{From: bucket.URL, Volume: "v"}))
+		}))
+		NoError(t, RetrySimulated(n.Site.Redundant))
+		if strings.Contains(w.Logs(), "writes_lost") {
+			t.Errorf("a loss was reported\n%s", w.Logs())
+		}
+	})
+}
