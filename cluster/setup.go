@@ -190,7 +190,10 @@ func Inspect(dir string) (*Remains, error) {
 		case raft.LogConfiguration:
 			left.vote(raft.DecodeConfiguration(l.Data))
 		}
-		left.Term, left.Index, left.Until = l.Term, l.Index, l.AppendedAt
+		left.Term, left.Index = l.Term, l.Index
+	}
+	if l := new(raft.Log); s.GetLog(left.Index, l) == nil { // also if a snapshot covers it
+		left.Until = l.AppendedAt
 	}
 	left.Node, left.State = id.Node, m.State()
 	return left, nil
