@@ -441,7 +441,7 @@ func (e *evaluation) copies(v *api.Volume, s *api.VolumeSummary) {
 	}
 	f := e.add(api.ProblemTooFewCopies, "", v.Name, fmt.Sprintf("%d of %d copies are in sync", have, want), advice{
 		"The copies of %s that are in sync are not enough to survive a node failure.",
-		"Stop no node until the replicas have caught up. If they do not, read the events of their nodes.", "volume show NAME",
+		"Stop no node until the replicas have caught up. Those of a node that has left repeatedly wait up to 80 s more. If they do not return, read the events of their nodes.", "volume show NAME",
 	})
 	if len(takers) < want {
 		f.Next = fmt.Sprintf("The policy quorum needs %d nodes, and the cluster has %d that accept volumes. Add a node, or undo a drain.", want, len(takers))

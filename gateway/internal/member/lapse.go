@@ -19,7 +19,7 @@ func (o *Options) reportLapse(l cluster.Lapse) {
 		if l.Restarted {
 			text += "this node was not running for some or all of that time; unless the stop was planned, check the nodes' power and logs"
 		} else {
-			text += "check the network between the nodes, their disks, and whether other nodes were down"
+			text += "check whether nodes were down or paused, and then their disks and the network between them"
 		}
 	case cluster.LapseNode:
 		text += "its lease lapsed while another node kept its own; check this node's network, disks and CPU load"

@@ -67,7 +67,7 @@ func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[str
 	case i < 0:
 		return nil, nil, rules.NotFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
 	case o.Problems[i].Action != action:
-		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, lifted guards and suspended purges are acknowledged and only notices dismissed; any other problem closes with its cause", action, id)
+		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, lifted guards and suspended purges are acknowledged and only notices about a choice are dismissed; any other problem closes with its cause", action, id)
 	}
 	volumes = map[string]string{}
 	for _, v := range o.Volumes {
