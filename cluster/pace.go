@@ -179,10 +179,11 @@ func (m *Member) updatePace() (alarmed bool) {
 	}
 	if len(servers) > 0 { // otherwise Raft is restarting, and the last pace stays
 		t.site.Store(int64(majoritySync(reachable, voters)))
-		t.leader.Store(0)
-		if p := t.peers[leader]; m.paceIsCurrent(p) {
-			t.leader.Store(int64(p.Log))
+		p := t.peers[leader]
+		if !m.paceIsCurrent(p) {
+			p.Log = 0
 		}
+		t.leader.Store(int64(p.Log))
 	}
 	return true
 }
