@@ -129,8 +129,7 @@ func TestFailoverPauses(t *testing.T) {
 func TestFailoverAfterSlowSyncs(t *testing.T) {
 	stall := func(length time.Duration, nodes ...*SimNode) {
 		for _, n := range nodes {
-			n.SlowDown(length)
-			time.AfterFunc(600*time.Millisecond, func() { n.SlowDown(time.Millisecond) })
+			n.Stall(length)
 		}
 		time.Sleep(length + 4*time.Second)
 	}
