@@ -80,6 +80,11 @@ func (s failoverSite) pauses(fault func()) []time.Duration {
 func TestFailoverPauses(t *testing.T) {
 	freeze := func(n *SimNode) { n.Net.Freeze(true) }
 	restart := func(n *SimNode) {
+		// A renewal that is decided after the kill would keep the next process from ending the lease.
+		raft := n.Gateway().Parts.Member.Raft
+		for held := raft.Lease(); raft.Lease() == held; {
+			time.Sleep(10 * time.Millisecond)
+		}
 		n.Kill()
 		time.Sleep(100 * time.Millisecond) // RestartSec
 		NoError(n.Site.W.T, n.Start())
