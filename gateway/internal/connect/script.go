@@ -14,7 +14,10 @@ import (
 type Setup struct {
 	Host      string // its name, or else Initiator
 	Initiator string
-	Paths     []api.Path
+	// Transport is config.TransportTCP or config.TransportISER. If it is empty, the script keeps the
+	// one that the host uses.
+	Transport string
+	Paths     []api.Path // of all transports
 	Logins    []Login
 }
 
@@ -25,7 +28,7 @@ type Login struct {
 	Disks  []api.Attachment
 }
 
-//go:embed script.tmpl steps.tmpl
+//go:embed script*.tmpl
 var scriptFiles embed.FS
 
 var scripts = template.Must(template.Must(templates.Clone()).Funcs(template.FuncMap{
