@@ -32,6 +32,9 @@ type AttachVolume struct {
 	// LUN chooses the number. By default it is the one that the disk has at other hosts, if this host has
 	// never used it, and otherwise the one that has been free for longest.
 	LUN *int `json:"lun,omitempty"`
+	// Transport states the one that the host is meant to use: tcp or iser. It has no effect below
+	// format level 8, or on a named host that has a transport.
+	Transport string `json:"transport,omitempty"`
 }
 
 // Attachment is what a host needs to find and use a disk.

@@ -29,6 +29,8 @@ type Host struct {
 	// Paths has an entry for each server. It is empty for a host without disks.
 	Paths []HostPath `json:"paths,omitempty"`
 	Load  HostLoad   `json:"load,omitzero"` // of all its sessions
+	// Transport is the one that the host is meant to use: tcp or iser. It is empty if none is stated.
+	Transport string `json:"transport,omitempty"`
 }
 
 // AddHost gives the initiator of a host.
@@ -37,12 +39,17 @@ type AddHost struct {
 	// Rename replaces the name that the initiator has. Without it, a second name is refused,
 	// because that usually means that two cloned machines share an initiator name.
 	Rename bool `json:"rename,omitempty"`
+	// Transport is tcp or iser, and needs format level 8. If it is empty, the host keeps its own.
+	Transport string `json:"transport,omitempty"`
 }
 
 // ConnectHost asks for a HostScript.
 type ConnectHost struct {
 	// Kind is one of ConnectKinds. The default, multipath, is a complete script for Linux.
 	Kind string `json:"kind,omitempty"`
+	// Transport is tcp or iser. From format level 8, it is stored as the host's transport. If it is
+	// empty, the commands are for the stored one.
+	Transport string `json:"transport,omitempty"`
 }
 
 // HostScript is what to run on a host.
