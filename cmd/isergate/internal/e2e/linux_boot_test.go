@@ -33,7 +33,7 @@ func TestLinuxBootsAfterFailover(t *testing.T) {
 		guest = bootAroundFailover(t, image, func(i int, owner *gatewayProcess) []timedRead {
 			reads := recordGuest(t, image, owner.url(target, 0), guestCommand)
 			traces = append(traces, traceOf(reads))
-			saveTrace(t, fmt.Sprint("boot-", i+1), "Debian 12 boots from ext4, runs "+guestCommand+", and shuts down", traces[i])
+			saveTrace(t, fmt.Sprint("boot-", i+1), "Debian 13 boots from ext4, runs "+guestCommand+", and shuts down", traces[i])
 			return reads
 		})
 	})
