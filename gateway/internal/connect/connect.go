@@ -4,6 +4,7 @@ package connect
 import (
 	"cmp"
 	_ "embed"
+	"fmt"
 	"net"
 	"regexp"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"text/template"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // Host is what the commands are made from.
@@ -28,9 +30,10 @@ var source string
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"sh": shell, "ps": powerShell, "xml": template.HTMLEscapeString,
-	"qemu": strings.NewReplacer(",", ",,").Replace,
-	"host": func(address string) (host string, err error) { host, _, err = net.SplitHostPort(address); return },
-	"port": func(address string) (port string, err error) { _, port, err = net.SplitHostPort(address); return },
+	"naaPrefix": func() string { return fmt.Sprintf("%x", scsi.Identity{}.NAA())[:7] }, // the format and the company ID
+	"qemu":      strings.NewReplacer(",", ",,").Replace,
+	"host":      func(address string) (host string, err error) { host, _, err = net.SplitHostPort(address); return },
+	"port":      func(address string) (port string, err error) { _, port, err = net.SplitHostPort(address); return },
 }).Parse(source))
 
 // Text returns the commands for one of api.ConnectKinds.

@@ -13,15 +13,38 @@ import (
 
 // These tests check the script's decisions on a host that is a directory. The site lab runs it on a real one.
 
-// stubs record their arguments. Node records do not exist, and the command $broken fails.
+// stubs record their arguments, print the file said/PROGRAM, and fail for the command $broken. A portal has one node
+// record, as in open-iscsi. A login succeeds once, if the directory "next" holds its session.
 const stubs = `
-for p in multipath udevadm sleep sync findmnt; do eval "$p() { echo $p \"\$*\" >>calls; [ \"$p \${1-}\" != \"\$broken\" ]; }"; done
+for p in multipath mpathpersist modprobe ip udevadm sleep sync findmnt; do
+	eval "$p() { echo $p \"\$*\" >>calls; cat said/$p 2>/dev/null || true; [ \"$p \${1-}\" != \"\$broken\" ]; }"
+done
 seq() { echo 1; }
-iscsiadm() { printf '%s\n' "$*" >>calls; case "$*" in *3260) return 21;; esac; }
+mkdir -p records
+iscsiadm() {
+	printf '%s\n' "$*" >>calls
+	case "$*" in
+	"-m node -T $target") cat records/* ;;
+	*"-I default -o new") printf '` + tcpRecord + `\n' >"records/$portal" ;;
+	*"-I iser -o new") printf '` + iserRecord + `\n' >"records/$portal" ;;
+	*"-o update"*) { grep -vF "${10} =" "records/$portal"; printf '%s = %s\n' "${10}" "${12}"; } >new && mv new "records/$portal" ;;
+	*"-o delete") rm "records/$portal" || return 21 ;;
+	*"-m session"*--logout) rm -r "sys/class/iscsi_session/session$4" ;;
+	*--login | *"-o new")
+		if find_session && { on_transport || [ -z "${old-}" ]; } && [ "$2" = node ]; then return 15; fi
+		mv next sys/class/iscsi_session/session2 2>/dev/null || { echo 'connection timed out' >&2; return 8; } ;;
+	*--rescan) ;;
+	*) cat "records/$portal" && echo '# END RECORD' ;;
+	esac
+}
 multipathd() { echo multipathd "$*" >>calls; case "$*" in show*) cat "multipathd/$2";; esac; }
 `
 
 const (
+	defaultTimers = "node.conn[0].timeo.noop_out_interval = 5\nnode.conn[0].timeo.noop_out_timeout = 5"
+	tcpRecord     = "iface.iscsi_ifacename = default\niface.transport_name = tcp\n" + defaultTimers
+	iserRecord    = "iface.iscsi_ifacename = iser\niface.transport_name = iser\n" + defaultTimers
+
 	session = "sys/class/iscsi_session/session1/"
 	path    = session + "device/target0/0:0:0:7/"
 )
@@ -48,7 +71,8 @@ var connectedHost = map[string]string{
 	"lib/udev/scsi_id":            "#!/bin/sh\nexit 1",
 }
 
-// runScript runs a script from standard input, on connectedHost with some files changed.
+// runScript runs a script from standard input, on connectedHost with some files changed. The calls
+// end with the node record and the multipath settings that it has left.
 func runScript(t *testing.T, s Setup, changes map[string]string, broken string) (out, calls string, _ error) {
 	t.Helper()
 	dir, files := t.TempDir(), maps.Clone(connectedHost)
@@ -67,12 +91,21 @@ func runScript(t *testing.T, s Setup, changes map[string]string, broken string) 
 	cmd.Dir, cmd.Stdin = dir, strings.NewReader("broken="+shell(broken)+stubs+relative.Replace(text))
 	said, err := cmd.CombinedOutput()
 	recorded, _ := os.ReadFile(dir + "/calls")
+	for _, name := range []string{"records/[::1]:3260", "etc/multipath/conf.d/00-isergate.conf"} {
+		left, _ := os.ReadFile(dir + "/" + name)
+		recorded = append(recorded, left...)
+	}
 	return string(said), string(recorded), err
 }
 
 func testSetup(initiator, secret string) Setup {
+	both := []string{"iser", "tcp"}
 	return Setup{
-		Host: initiator, Initiator: initiator, Paths: []api.Path{{Address: "[::1]:3260", Online: true}, {Address: "down:3260"}},
+		Host: initiator, Initiator: initiator,
+		Paths: []api.Path{
+			{Address: "[::1]:3260", Node: "a", Transports: both, Fabrics: []string{"RoCE"}, Online: true},
+			{Address: "down:3260", Node: "b", Transports: both},
+		},
 		Logins: []Login{{
 			Target: "iqn.t", CHAP: &api.Credentials{User: "u", Secret: secret, MutualUser: "m", MutualSecret: secret},
 			Disks: []api.Attachment{{Volume: "db", NAA: "6a", LUN: 7, SizeBytes: 1 << 20}},
@@ -83,7 +116,7 @@ func testSetup(initiator, secret string) Setup {
 func TestScriptKeepsTextAsText(t *testing.T) {
 	const initiator, secret = `iqn.a'$(exit)"\n;*`, "a'$(exit)\"\n) `exit` \\"
 	out, calls, err := runScript(t, testSetup(initiator, secret), map[string]string{"etc/iscsi/initiatorname.iscsi": "InitiatorName=" + strings.ToUpper(initiator)}, "")
-	for _, want := range []string{"-p [::1]:3260 -o new", "password -v " + secret + "\n", "password_in -v " + secret + "\n", "-p [::1]:3260 --login", "-p down:3260 -o new"} {
+	for _, want := range []string{"-p [::1]:3260 -I default -o new", "password -v " + secret + "\n", "password_in -v " + secret + "\n", "-p [::1]:3260 --login", "-p down:3260 -I default -o new"} {
 		if err != nil || !strings.Contains(calls, want) {
 			t.Errorf("%v: want %s in:\n%s%s", err, want, calls, out)
 		}
@@ -94,26 +127,28 @@ func TestScriptKeepsTextAsText(t *testing.T) {
 }
 
 func TestScriptOutcomes(t *testing.T) {
-	type files = map[string]string
 	detached := files{path + "wwid": "naa.6b"}
 	for name, c := range map[string]struct {
 		files              files
 		broken             string
 		says, calls, never string // it succeeds if it says "db is"
 	}{
-		"connected":           {says: "db is", calls: "initial_login_retry_max", never: "multipath -f"},
-		"another host":        {files: files{"etc/iscsi/initiatorname.iscsi": "InitiatorName=iqn.b"}, says: "is not host iqn.a", never: " "},
-		"no multipathd":       {files: files{"multipathd/daemon": ""}, says: "multipathd does not answer", never: "--login"},
-		"a step fails":        {broken: "multipath -a", says: "failed to configure multipath", never: "--login"},
-		"no login":            {files: files{session + "state": "FAILED"}, says: "no login has succeeded", calls: "--logout", never: "--rescan"},
-		"no map":              {files: files{"multipathd/maps": ""}, says: "disk db has not appeared", never: "resize"},
-		"a map without paths": {files: files{"multipathd/paths": "36a:sda:undef"}, says: "disk db has no working path", never: "resize"},
-		"a path of size 0":    {files: files{path + "block/sda/size": "0"}, says: "disk db has no working path", never: "resize"},
-		"a small map":         {files: files{"sys/block/dm-0/size": "1024"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
-		"a disk grew later":   {files: files{path + "block/sda/size": "4096"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
-		"a stale map":         {files: detached, says: "db is", calls: "multipath -f mpatha", never: "--logout"},
-		"a stale map in use":  {files: detached, broken: "multipath -f", says: "mpatha is still in use", calls: "disablequeueing map mpatha", never: "--rescan"},
-		"a newer disk":        {files: files{path + "wwid": "naa.6b", "lib/udev/scsi_id": "#!/bin/sh\necho 36b"}, says: "db is", never: "mpatha"},
+		"connected":                {says: "db is", calls: "initial_login_retry_max", never: "multipath -f"},
+		"another host":             {files: files{"etc/iscsi/initiatorname.iscsi": "InitiatorName=iqn.b"}, says: "is not host iqn.a", never: " "},
+		"no multipathd":            {files: files{"multipathd/daemon": ""}, says: "multipathd does not answer", never: "--login"},
+		"a step fails":             {broken: "multipath -a", says: "multipath does not register disk db", never: "--login"},
+		"udev fails":               {broken: "udevadm trigger", says: "failed to configure multipath", never: "--login"},
+		"a blacklist":              {files: files{"multipathd/paths": "", "said/multipath": "1.5 | sda: device node name blacklisted"}, says: "hides /dev/sda (device node name blacklisted)", never: "resize"},
+		"another disk's blacklist": {files: files{"multipathd/maps": "", "said/multipath": "sdb: wwid 3 blacklisted"}, says: "disk db has not appeared", never: "resize"},
+		"no login":                 {files: files{session + "state": "FAILED"}, says: "no TCP login has succeeded", calls: "--logout", never: "--rescan"},
+		"no map":                   {files: files{"multipathd/maps": ""}, says: "disk db has not appeared", never: "resize"},
+		"a map without paths":      {files: files{"multipathd/paths": "36a:sda:undef"}, says: "disk db has no working path", never: "resize"},
+		"a path of size 0":         {files: files{path + "block/sda/size": "0"}, says: "disk db has no working path", never: "resize"},
+		"a small map":              {files: files{"sys/block/dm-0/size": "1024"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
+		"a disk grew later":        {files: files{path + "block/sda/size": "4096"}, says: "disk db still has its old size", calls: "resize map mpatha", never: "multipath -f"},
+		"a stale map":              {files: detached, says: "db is", calls: "multipath -f mpatha", never: "--logout"},
+		"a stale map in use":       {files: detached, broken: "multipath -f", says: "mpatha is still in use", calls: "disablequeueing map mpatha", never: "--rescan"},
+		"a newer disk":             {files: files{path + "wwid": "naa.6b", "lib/udev/scsi_id": "#!/bin/sh\necho 36b"}, says: "db is", never: "mpatha"},
 	} {
 		out, calls, err := runScript(t, testSetup("iqn.a", "secret"), c.files, c.broken)
 		if (err == nil) != (c.says == "db is") || !strings.Contains(out, c.says) || !strings.Contains(calls, c.calls) || strings.Contains(calls, c.never) {
