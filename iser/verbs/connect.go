@@ -142,6 +142,15 @@ func (r *request) Accept(ctx context.Context, p rdma.ConnParams) error {
 	return err
 }
 
+// notifyEstablished tells the connection manager that a message has arrived. That completes Accept
+// if the peer's confirmation (RTU) is lost or late, which would otherwise take a retry timeout.
+func (e *endpoint) notifyEstablished() {
+	_ = e.use(func() error {
+		C.vs_rdma_notify(e.id, C.IBV_EVENT_COMM_EST) // fails harmlessly if the RTU has arrived by now
+		return nil
+	})
+}
+
 func (r *request) Reject(data []byte) error {
 	defer r.Close()
 	return r.call("rdma_reject", func() (C.int, error) {

@@ -122,7 +122,7 @@ func (d *device) watch() {
 	d.mu.Lock()
 	close(d.removed)
 	d.mu.Unlock()
-	d.fail(nil, fmt.Errorf("%w: device %s was removed", rdma.ErrTransport, d.name))
+	d.fail(fmt.Errorf("%w: device %s was removed", rdma.ErrTransport, d.name))
 	d.objects.Wait()
 	if err == nil {
 		stop()
@@ -141,34 +141,43 @@ func (d *device) watch() {
 }
 
 func (d *device) readEvents() {
-	var e C.struct_ibv_async_event
-	for C.vs_ibv_get_async_event(d.ctx, &e) == 0 {
-		var qp C.uint32_t
-		var err error
-		switch e.event_type {
+	var event C.struct_ibv_async_event
+	for C.vs_ibv_get_async_event(d.ctx, &event) == 0 {
+		var handle func(*endpoint)
+		switch event.event_type {
 		case C.IBV_EVENT_QP_ACCESS_ERR:
-			err = rdma.ErrAccess
+			handle = func(e *endpoint) { e.fail(rdma.ErrAccess) }
 		case C.IBV_EVENT_QP_FATAL, C.IBV_EVENT_QP_REQ_ERR:
-			err = rdma.ErrTransport
+			handle = func(e *endpoint) { e.fail(rdma.ErrTransport) }
+		case C.IBV_EVENT_COMM_EST:
+			handle = func(e *endpoint) { go e.notifyEstablished() } // it needs e.mu, which comes before cm.mu
+		case C.IBV_EVENT_DEVICE_FATAL:
+			d.fail(fmt.Errorf("%w: device %s failed", rdma.ErrTransport, d.name))
 		}
-		if err != nil {
-			qp = (*(**C.struct_ibv_qp)(unsafe.Pointer(&e.element))).qp_num
+		if handle != nil {
+			d.withEndpoint((*(**C.struct_ibv_qp)(unsafe.Pointer(&event.element))).qp_num, handle)
 		}
-		C.vs_ibv_ack_async_event(&e) // destroying a queue pair waits for this
-		if err != nil {
-			d.fail(&qp, err)
-		} else if e.event_type == C.IBV_EVENT_DEVICE_FATAL {
-			d.fail(nil, fmt.Errorf("%w: device %s failed", rdma.ErrTransport, d.name))
+		C.vs_ibv_ack_async_event(&event) // destroying a queue pair waits for this
+	}
+}
+
+// withEndpoint calls f under cm.mu with the endpoint of a queue pair, if it has one.
+func (d *device) withEndpoint(qp C.uint32_t, f func(*endpoint)) {
+	cm.mu.Lock()
+	defer cm.mu.Unlock()
+	for _, e := range cm.endpoints {
+		if e.dev == d && e.qp != nil && e.qp.num == uint32(qp) {
+			f(e)
 		}
 	}
 }
 
-// fail ends the endpoint with a queue pair number, or with nil all endpoints of the device.
-func (d *device) fail(qp *C.uint32_t, err error) {
+// fail ends all endpoints of the device.
+func (d *device) fail(err error) {
 	cm.mu.Lock()
 	defer cm.mu.Unlock()
 	for _, e := range cm.endpoints {
-		if e.dev == d && (qp == nil || e.qp != nil && e.qp.num == uint32(*qp)) {
+		if e.dev == d {
 			e.fail(err)
 		}
 	}

@@ -49,6 +49,12 @@ func TestProvider(t *testing.T) {
 	}
 }
 
+// The first message establishes a connection whose RTU is lost. Only the stand-in adapter loses it.
+func TestLostRTU(t *testing.T) {
+	d, _, host := adapter(t)
+	rdmatest.SendBeforeAccepted(t, d, host, "lose the RTU")
+}
+
 func TestDriverGrantsLess(t *testing.T) {
 	d, _, host := adapter(t)
 	d.Limits() // from before the quirk, so that the requests below exceed the grant

@@ -37,6 +37,7 @@
 	F(int, rdma_create_qp, (struct rdma_cm_id *i, struct ibv_pd *p, struct ibv_qp_init_attr *a), (i, p, a)) \
 	F(int, rdma_connect, (struct rdma_cm_id *i, struct rdma_conn_param *p), (i, p)) \
 	F(int, rdma_accept, (struct rdma_cm_id *i, struct rdma_conn_param *p), (i, p)) \
+	F(int, rdma_notify, (struct rdma_cm_id *i, enum ibv_event_type e), (i, e)) \
 	F(int, rdma_reject, (struct rdma_cm_id *i, void *d, uint8_t n), (i, d, n)) \
 	F(int, rdma_disconnect, (struct rdma_cm_id *i), (i))
 

@@ -219,6 +219,20 @@ func Connect(t *testing.T, p rdma.Provider, host string) (client, server rdma.QP
 	return c.QP, s.QP
 }
 
+// SendBeforeAccepted checks that a client's first message arrives if it is sent while the server's
+// Accept may still wait. The server adds note to its private data.
+func SendBeforeAccepted(t *testing.T, p rdma.Provider, host, note string) {
+	client, request, connected := dial(t, p, host)
+	server := newSide(t, p, request)
+	server.receive(0, 0, 1)
+	accepted := make(chan error, 1)
+	go func() { accepted <- request.Accept(server.ctx, rdma.ConnParams{PrivateData: []byte("yes" + note)}) }()
+	check(t, connected())
+	client.post(rdma.SendWR{Op: rdma.OpSend, Flags: rdma.Signaled})
+	check(t, <-accepted)
+	server.expect(server.recvs, 0, rdma.OpRecv, rdma.StatusSuccess)
+}
+
 // side is one end of a connection, with 2 MiB of registered random bytes.
 type side struct {
 	rdma.QP

@@ -10,7 +10,9 @@
 //     after arming hangs.
 //   - Objects must be destroyed in order, with all events acknowledged.
 // A bad remote key or a short receive fails the connection, as on hardware.
+// If the private data of rdma_accept contains LOSE_RTU, the client's confirmation is lost for good.
 
+#define _GNU_SOURCE
 #include <errno.h>
 #include <infiniband/verbs.h>
 #include <pthread.h>
@@ -25,6 +27,8 @@
 
 #undef ibv_reg_mr
 
+#define LOSE_RTU "lose the RTU"
+
 enum { MAX_SGE = 30, MAX_INLINE = 220, MAX_WR = 32768, MAX_READS = 16, MAX_REGIONS = 4096, MAX_PRIVATE = 196, DELAY_US = 50 };
 
 #define REQUIRE(condition, what) \
@@ -38,6 +42,7 @@ enum { MAX_SGE = 30, MAX_INLINE = 220, MAX_WR = 32768, MAX_READS = 16, MAX_REGIO
 // One lock guards everything. LOCKED holds it until the function returns.
 static pthread_mutex_t mu = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t work_posted = PTHREAD_COND_INITIALIZER;
+static pthread_cond_t event_acknowledged = PTHREAD_COND_INITIALIZER;
 static void unlock(int *unused) { pthread_mutex_unlock(&mu); }
 #define LOCKED __attribute__((cleanup(unlock))) int locked = pthread_mutex_lock(&mu)
 #define NEW(type) ((type *)calloc(1, sizeof(type)))
@@ -91,6 +96,8 @@ struct qp {
 	struct qp *peer, *next;
 	struct id *id;
 	bool connected, failed;
+	// The way from a lost RTU to IBV_EVENT_COMM_EST and rdma_notify.
+	enum { CONFIRMED, RTU_LOST, EVENT_RAISED, EVENT_READ, EVENT_ACKNOWLEDGED } confirmation;
 };
 
 // IDs are never freed, because events may still name them.
@@ -326,6 +333,10 @@ static enum ibv_wc_status deliver(struct qp *to, struct request *r, size_t lengt
 	scatter(into, message, length);
 	free(message);
 	complete(to, &to->recv, IBV_WC_SUCCESS, length);
+	if (to->confirmation == RTU_LOST) {
+		to->confirmation = EVENT_RAISED;
+		eventfd_write(context.async_fd, 1);
+	}
 	return IBV_WC_SUCCESS;
 }
 
@@ -477,6 +488,8 @@ int ibv_destroy_qp(struct ibv_qp *qp)
 {
 	LOCKED;
 	struct qp *q = (struct qp *)qp, **link = &qps;
+	while (q->confirmation == EVENT_READ)
+		pthread_cond_wait(&event_acknowledged, &mu);
 	while (*link != q)
 		link = &(*link)->next;
 	*link = q->next;
@@ -529,10 +542,28 @@ int ibv_query_device(struct ibv_context *c, struct ibv_device_attr *attr)
 	return 0;
 }
 
+int ibv_get_async_event(struct ibv_context *c, struct ibv_async_event *e)
+{
+	LOCKED;
+	for (eventfd_t one; eventfd_read(c->async_fd, &one) == 0;)
+		for (struct qp *q = qps; q; q = q->next)
+			if (q->confirmation == EVENT_RAISED) {
+				q->confirmation = EVENT_READ;
+				*e = (struct ibv_async_event){.element.qp = &q->qp, .event_type = IBV_EVENT_COMM_EST};
+				return 0;
+			}
+	return -1;
+}
+
+void ibv_ack_async_event(struct ibv_async_event *e)
+{
+	LOCKED;
+	((struct qp *)e->element.qp)->confirmation = EVENT_ACKNOWLEDGED;
+	pthread_cond_broadcast(&event_acknowledged);
+}
+
 void rdma_destroy_event_channel(struct rdma_event_channel *channel) {}
 void rdma_free_devices(struct ibv_context **list) {}
-int ibv_get_async_event(struct ibv_context *c, struct ibv_async_event *e) { return refuse(EAGAIN); }
-void ibv_ack_async_event(struct ibv_async_event *e) {}
 const char *ibv_wc_status_str(enum ibv_wc_status status) { return "work request failed"; }
 const char *rdma_event_str(enum rdma_cm_event_type type) { return "connection event"; }
 
@@ -661,7 +692,19 @@ int rdma_accept(struct rdma_cm_id *id, struct rdma_conn_param *p)
 	server->qp->peer = client->qp, client->qp->peer = server->qp;
 	server->established = client->established = server->qp->connected = client->qp->connected = true;
 	notify(client, RDMA_CM_EVENT_ESTABLISHED, p, MAX_PRIVATE);
-	notify(server, RDMA_CM_EVENT_ESTABLISHED, NULL, 0);
+	if (memmem(p->private_data, p->private_data_len, LOSE_RTU, strlen(LOSE_RTU)))
+		server->qp->confirmation = RTU_LOST;
+	else
+		notify(server, RDMA_CM_EVENT_ESTABLISHED, NULL, 0);
+	return 0;
+}
+
+int rdma_notify(struct rdma_cm_id *cm_id, enum ibv_event_type event)
+{
+	LOCKED;
+	struct id *id = (struct id *)cm_id;
+	REQUIRE(event == IBV_EVENT_COMM_EST && id->qp && id->qp->confirmation >= EVENT_READ, "the queue pair had no such event");
+	notify(id, RDMA_CM_EVENT_ESTABLISHED, NULL, 0);
 	return 0;
 }
 
