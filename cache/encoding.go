@@ -12,7 +12,7 @@ const (
 	formatLevel4 = 4
 	formatLevel5 = 5
 	formatLevel6 = 6
-	formatLevel7 = 7
+	formatLevel8 = 8
 )
 
 // FormatLevel returns the level of the stored formats that the engine may write.
@@ -34,8 +34,8 @@ func (e *Engine) RaiseFormatLevel(level int) error {
 }
 
 func checkFormatLevel(level int) error {
-	if level < volumelog.Format2 || level > formatLevel7 {
-		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel7)
+	if level < volumelog.Format2 || level > formatLevel8 {
+		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel8)
 	}
 	return nil
 }

@@ -134,7 +134,7 @@ func (s *guestSite) node(cacheBytes int64) *guestNode {
 	var err error
 	n.Engine, err = Open(s.t.Context(), Options{
 		Dir: "/cache", FS: vfs.NewMem(), HomeStore: homemap.NewMem(), Node: uuid.New(), Registerer: n.metrics, Logger: slog.New(slog.DiscardHandler),
-		SegmentBytes: 4 << 20, JournalBytes: 32 << 20, DirtyBudget: 24 << 20, ReadCacheBytes: cacheBytes, FormatLevel: formatLevel7,
+		SegmentBytes: 4 << 20, JournalBytes: 32 << 20, DirtyBudget: 24 << 20, ReadCacheBytes: cacheBytes, FormatLevel: formatLevel8,
 		ReadCacheMemoryBytes: memory, MasterKeys: volumelog.NewKeyRing(volumelog.MasterKey{1}),
 		Collection: CollectionOptions{Manual: true, Prices: func(objectstore.Bucket) Prices { return s.prices }},
 	})

@@ -22,13 +22,15 @@ const (
 	LevelFormat6 = 6
 	// LevelFormat7 adds the formats listed for level 7, under the same rule.
 	LevelFormat7 = 7
+	// LevelFormat8 adds the formats listed for level 8, under the same rule.
+	LevelFormat8 = 8
 	// Level is the feature level of the second release. A released constant cannot change, so use
 	// SupportedLevel for that of this program.
 	Level = LevelFormat3
 )
 
 // SupportedLevel returns the feature level of this program.
-func SupportedLevel() uint8 { return LevelFormat7 }
+func SupportedLevel() uint8 { return LevelFormat8 }
 
 // NodesBelow returns the addresses of the members, online or not, that lack a feature level.
 func (s *State) NodesBelow(level uint8) (addresses []string) {

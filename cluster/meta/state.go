@@ -27,6 +27,8 @@ type State struct {
 	Format6 bool `json:"format6,omitempty"`
 	// Format7 is set from LevelFormat7 on, and stops the fifth release.
 	Format7 bool `json:"format7,omitempty"`
+	// Format8 is set from LevelFormat8 on, and stops the sixth release.
+	Format8 bool `json:"format8,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`
@@ -238,6 +240,8 @@ type Target struct {
 	// token that made them. They need format level 4.
 	Host  string `json:"host,omitempty"`
 	Scope string `json:"scope,omitempty"`
+	// Transport is the one that Host is meant to use. It needs format level 8.
+	Transport string `json:"transport,omitempty"`
 }
 
 func (t *Target) key() string             { return t.Name }

@@ -31,6 +31,8 @@ type Update struct {
 	Format6 bool `json:"format6,omitempty"`
 	// Format7 does the same for LevelFormat7.
 	Format7 bool `json:"format7,omitempty"`
+	// Format8 does the same for LevelFormat8.
+	Format8 bool `json:"format8,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -68,7 +70,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	}
 	if next.Level > s.Level {
 		u.Level, u.Format4, u.Format5 = next.Level, next.Level >= LevelFormat4, next.Level >= LevelFormat5
-		u.Format6, u.Format7 = next.Level >= LevelFormat6, next.Level >= LevelFormat7
+		u.Format6, u.Format7, u.Format8 = next.Level >= LevelFormat6, next.Level >= LevelFormat7, next.Level >= LevelFormat8
 	}
 	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
@@ -116,7 +118,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 	}
 	s.Level = max(s.Level, u.Level)
 	s.Format4, s.Format5, s.Format6 = s.Level >= LevelFormat4, s.Level >= LevelFormat5, s.Level >= LevelFormat6
-	s.Format7 = s.Level >= LevelFormat7
+	s.Format7, s.Format8 = s.Level >= LevelFormat7, s.Level >= LevelFormat8
 	if s.editsHold(u) {
 		return nil
 	}

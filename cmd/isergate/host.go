@@ -19,7 +19,7 @@ func (c *cli) host() *cobra.Command {
 		Long: `Forget the name of a host that has no attached volume. Access that was granted with "isergate acl add" stays.`,
 		RunE: c.acts((*api.Client).RemoveHost, "Host %s removed."),
 	}
-	return group("host", "Name hosts, and connect them to their volumes", c.hostAdd(), c.hostList(), c.hostShow(), c.hostConnect(), remove)
+	return group("host", "Name hosts, and connect them to their volumes", c.hostAdd(), c.hostList(), c.hostShow(), c.hostSet(), c.hostConnect(), remove)
 }
 
 func (c *cli) hostList() *cobra.Command {
@@ -85,13 +85,14 @@ func (c *cli) hostAdd() *cobra.Command {
 INITIATOR is in /etc/iscsi/initiatorname.iscsi. The host has no access until a volume is attached to it.`,
 	}
 	rename := cmd.Flags().Bool("rename", false, "replace the name that this initiator already has")
+	transport := cmd.Flags().String("transport", "", "`TRANSPORT` that the host is meant to use: iser or tcp")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 		initiator := strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(args[1]), "InitiatorName="))
 		if hasPastedSpace(args[1]) {
 			c.note("the space is left out: if it is part of the initiator name, write it as %%20")
 		}
 		before, _ := node.Hosts(ctx) // only for the wording
-		h, err := node.AddHost(ctx, args[0], api.AddHost{Initiator: initiator, Rename: *rename})
+		h, err := node.AddHost(ctx, args[0], api.AddHost{Initiator: initiator, Rename: *rename, Transport: *transport})
 		if err != nil {
 			return err
 		}
@@ -102,10 +103,50 @@ INITIATOR is in /etc/iscsi/initiatorname.iscsi. The host has no access until a v
 			fmt.Fprintf(w, "Host %s is %s.\n", h.Name, h.Initiator)
 			if len(h.Volumes) == 0 {
 				fmt.Fprintf(w, "To give it a disk: isergate volume create NAME --size SIZE --host %s\n", h.Name)
+			} else if *transport != "" {
+				printTransportStep(w, h)
 			}
 		})
 	})
 	return cmd
+}
+
+func (c *cli) hostSet() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "set HOST --transport TRANSPORT", Short: "State whether a host is meant to use iSER or TCP", Args: cobra.ExactArgs(1),
+		Long: `State the transport that a host is meant to use. A path on the other one then opens a problem. The host's
+sessions stay as they are until you run the script of "isergate host connect" there.`,
+	}
+	transport := cmd.Flags().String("transport", "", "`TRANSPORT` of the host: iser, tcp, or "+api.NoTransport+" to state none")
+	_ = cmd.MarkFlagRequired("transport") // the flag exists
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		h, err := node.ChangeHost(ctx, args[0], api.ChangeHost{Transport: *transport})
+		if err != nil {
+			return err
+		}
+		return c.print(h, func(w io.Writer) {
+			name := printable(hostOf(h.Name, h.Initiator))
+			if h.Transport == "" {
+				fmt.Fprintf(w, "Host %s has no stated transport.\n", name)
+				return
+			}
+			fmt.Fprintf(w, "Host %s is meant to use %s.\n", name, api.TransportName(h.Transport))
+			printTransportStep(w, h)
+		})
+	})
+	return cmd
+}
+
+// printTransportStep says how a host gets to the transport that was just stated.
+func printTransportStep(w io.Writer, h api.Host) {
+	switch {
+	case h.Name == "":
+		fmt.Fprintln(w, `To move its paths, change the option of its driver, or run the script of "isergate host connect" there.`)
+	case len(h.Volumes) == 0:
+		fmt.Fprintf(w, "Once it has a disk, connect it: isergate host connect %s | ssh %[1]s sh\n", h.Name)
+	default:
+		fmt.Fprintf(w, "To move its paths: isergate host connect %s | ssh %[1]s sh\n", h.Name)
+	}
 }
 
 func (c *cli) hostConnect() *cobra.Command {
@@ -117,13 +158,20 @@ The default is for Linux with open-iscsi and multipath-tools. It sets up multipa
 logs in to every node now and at each boot, for as long as that takes. It adds new disks, grows resized
 ones, removes detached ones, and prints each disk's device. It fails if a disk has no working path.
 It formats nothing, and refuses to run on another host. Run it again after any such change, and after
-adding or removing a node.`,
+adding or removing a node.
+
+The script uses the host's transport, which --transport sets, and moves a connected host to it one path
+at a time. "--for linux-iser" means "--transport iser". The other kinds use TCP.`,
 	}
 	kind := cmd.Flags().String("for", "multipath", "`KIND` of host: "+strings.Join(api.ConnectKinds(), ", "))
+	transport := cmd.Flags().String("transport", "", "store this `TRANSPORT` for the host, and use it: iser or tcp")
 	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		script, err := node.ConnectHost(ctx, args[0], api.ConnectHost{Kind: *kind})
+		script, err := node.ConnectHost(ctx, args[0], api.ConnectHost{Kind: *kind, Transport: *transport})
 		if err != nil {
 			return err
+		}
+		if script.Warning != "" {
+			c.warn("%s", script.Warning)
 		}
 		return c.print(script, func(w io.Writer) { fmt.Fprint(c.stdout, script.Text) }) // a table would expand tabs
 	})

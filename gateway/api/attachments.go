@@ -33,7 +33,7 @@ type AttachVolume struct {
 	// never used it, and otherwise the one that has been free for longest.
 	LUN *int `json:"lun,omitempty"`
 	// Transport states the one that the host is meant to use: tcp or iser. It has no effect below
-	// format level 8, or on a named host that has a transport.
+	// format level 8, if no portal serves it, or if an administrator has stated one for the host's name.
 	Transport string `json:"transport,omitempty"`
 }
 

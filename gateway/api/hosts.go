@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"strings"
 )
 
 // HostService is implemented by a Service that keeps names for initiators. AttachService accepts
@@ -19,6 +20,21 @@ type HostService interface {
 	// host's CHAP secret.
 	ConnectHost(ctx context.Context, host string, r ConnectHost) (HostScript, error)
 }
+
+// HostChanger is implemented by a Service that stores the transports of hosts. That needs format level 8.
+type HostChanger interface {
+	// ChangeHost sets the transport of a host that has a name or attachments. The host's sessions stay
+	// as they are.
+	ChangeHost(ctx context.Context, host string, r ChangeHost) (Host, error)
+}
+
+// ChangeHost gives a host's new settings.
+type ChangeHost struct {
+	Transport string `json:"transport"` // tcp, iser or NoTransport
+}
+
+// NoTransport is the ChangeHost.Transport that removes the stated one.
+const NoTransport = "none"
 
 // Host is an initiator that has a name or attachments.
 type Host struct {
@@ -39,7 +55,8 @@ type AddHost struct {
 	// Rename replaces the name that the initiator has. Without it, a second name is refused,
 	// because that usually means that two cloned machines share an initiator name.
 	Rename bool `json:"rename,omitempty"`
-	// Transport is tcp or iser, and needs format level 8. If it is empty, the host keeps its own.
+	// Transport is tcp or iser, and needs format level 8. If it is empty, the host keeps its own. A
+	// repetition with another transport is refused.
 	Transport string `json:"transport,omitempty"`
 }
 
@@ -56,12 +73,23 @@ type ConnectHost struct {
 type HostScript struct {
 	Kind string `json:"kind"`
 	Text string `json:"text"` // contains the CHAP secret
+	// Warning says why the commands or the stored transport may not be what the caller expects.
+	Warning string `json:"warning,omitempty"`
 }
 
 // ExportedHost is the name of an initiator.
 type ExportedHost struct {
 	Name      string `json:"name"`
 	Initiator string `json:"initiator"`
+	Transport string `json:"transport,omitempty"`
+}
+
+// TransportName returns the spelling of a transport in a sentence: iSER or TCP.
+func TransportName(transport string) string {
+	if transport == "iser" {
+		return "iSER"
+	}
+	return strings.ToUpper(transport)
 }
 
 // MultipathDevice returns the path of the disk with that NAA on a Linux host with multipath.
@@ -77,6 +105,11 @@ func (c *Client) Hosts(ctx context.Context) ([]Host, error) {
 // AddHost implements HostService.
 func (c *Client) AddHost(ctx context.Context, name string, r AddHost) (Host, error) {
 	return call[Host](ctx, c, http.MethodPut, hostPath(name), r)
+}
+
+// ChangeHost implements HostChanger.
+func (c *Client) ChangeHost(ctx context.Context, host string, r ChangeHost) (Host, error) {
+	return call[Host](ctx, c, http.MethodPatch, hostPath(host), r)
 }
 
 // RemoveHost implements HostService.

@@ -116,11 +116,12 @@ func table() []endpoint {
 
 		route("GET /v1/hosts", "listHosts", RoleViewer, "List hosts and their volumes", plain(HostService.Hosts), current),
 		route("PUT /v1/hosts/{host}", "addHost", RoleOperator, "Give an initiator a name", namedBody(HostService.AddHost), current, propagate, requires("initiator")),
+		route("PATCH /v1/hosts/{host}", "changeHost", RoleOperator, "Set a host's transport", namedBody(HostChanger.ChangeHost), current, propagate, requires("transport")),
 		route("DELETE /v1/hosts/{host}", "removeHost", RoleOperator, "Forget a host's name", doNamed(HostService.RemoveHost), repeatable, propagate),
 		route("POST /v1/hosts/{host}/connect", "connectHost", RoleOperator, "Get the script that connects a host to its disks, with its CHAP secret", namedBody(HostService.ConnectHost), current),
 		route("GET /v1/attachments?volume&host", "listAttachments", RoleViewer, "List attachments", named2(AttachService.Attachments), current, strictQuery, scoped),
 		route("PUT /v1/volumes/{name}/attachments/{host}", "attachVolume", RoleOperator, "Give a host access to a volume or snapshot", bind(attachVolume), current, repeatable,
-			scopedBody("exclusive read_only")),
+			scopedBody("exclusive read_only transport")),
 		route("DELETE /v1/volumes/{name}/attachments/{host}", "detachVolume", RoleOperator, "End a host's access and its commands in flight", named2(AttachService.DetachVolume), current, repeatable, scoped),
 		route("POST /v1/volumes/{name}/detach-all", "detachAll", RoleOperator, "Detach a volume from all hosts", named(AttachService.DetachAll), current, repeatable, scoped),
 		route("POST /v1/volumes/{name}/fence", "fenceVolume", RoleOperator, "Perform one node's part of a detach", doNamed(AttachService.FenceVolume), betweenNodes),

@@ -47,6 +47,8 @@ type ExportedTarget struct {
 	// Host is as in Target. Scope is the prefix of the token that attached the volumes.
 	Host  string `json:"host,omitempty"`
 	Scope string `json:"scope,omitempty"`
+	// Transport is the one that an attachment has stated for Host.
+	Transport string `json:"transport,omitempty"`
 }
 
 // ImportConfig asks to apply an Export.

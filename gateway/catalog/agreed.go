@@ -101,6 +101,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		}
 		for _, t := range from.Targets {
 			if next.Target(t.Name) == nil {
+				t.Transport = next.storable(t.Transport)
 				next.Targets = append(next.Targets, t)
 			}
 		}
@@ -131,6 +132,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		}
 		for _, h := range from.Hosts {
 			if next.Host(h.Name) == nil && next.HostName(h.Initiator) == "" {
+				h.Transport = next.storable(h.Transport)
 				next.SetHost(h)
 			}
 		}
@@ -260,7 +262,7 @@ func readVolume(s *meta.State, v *meta.Volume) Volume {
 }
 
 func (a *Agreed) readTarget(s *meta.State, t *meta.Target) Target {
-	entry := Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
+	entry := Target{Name: t.Name, Host: t.Host, Scope: t.Scope, Transport: t.Transport}
 	for _, l := range t.LUNs {
 		entry.LUNs = append(entry.LUNs, LUN(l))
 	}
@@ -362,7 +364,7 @@ func (a *Agreed) writeTarget(s *meta.State, name string, t *Target) error {
 		meta.Delete(&s.Targets, name)
 		return a.writePrevious(s, &Target{Name: name}, nil)
 	}
-	n := meta.Target{Name: t.Name, Host: t.Host, Scope: t.Scope}
+	n := meta.Target{Name: t.Name, Host: t.Host, Scope: t.Scope, Transport: t.Transport}
 	for _, l := range t.LUNs {
 		n.LUNs = append(n.LUNs, meta.LUN(l))
 	}

@@ -157,6 +157,8 @@ type Target struct {
 	// token that made them. They need format level 4.
 	Host  string `json:"host,omitempty"`
 	Scope string `json:"scope,omitempty"`
+	// Transport is the one that Host is meant to use, unless its name has one. It needs format level 8.
+	Transport string `json:"transport,omitempty"`
 }
 
 // LUN maps a logical unit number to a volume.

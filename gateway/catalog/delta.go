@@ -45,7 +45,8 @@ func diff(was, next *State) *delta {
 }
 
 func sameTarget(a, b *Target) bool {
-	return a.Name == b.Name && a.Host == b.Host && a.Scope == b.Scope && slices.Equal(a.LUNs, b.LUNs) && slices.EqualFunc(a.ACLs, b.ACLs, func(x, y ACL) bool {
+	sameHost := a.Host == b.Host && a.Scope == b.Scope && a.Transport == b.Transport
+	return a.Name == b.Name && sameHost && slices.Equal(a.LUNs, b.LUNs) && slices.EqualFunc(a.ACLs, b.ACLs, func(x, y ACL) bool {
 		secrets := x.CHAP.Equal(y.CHAP) && x.Previous.Equal(y.Previous)
 		x.CHAP, x.Previous = y.CHAP, y.Previous
 		return secrets && x == y

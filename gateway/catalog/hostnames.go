@@ -3,6 +3,8 @@ package catalog
 import (
 	"fmt"
 	"slices"
+
+	"github.com/isergate/isergate/cluster/meta"
 )
 
 // MaxHosts bounds the number of named hosts.
@@ -12,6 +14,8 @@ const MaxHosts = 1024
 type Host struct {
 	Name      string `json:"name"`
 	Initiator string `json:"initiator"`
+	// Transport is the one that the host is meant to use, or empty. It needs format level 8.
+	Transport string `json:"transport,omitempty"`
 }
 
 // CheckHostName validates a host's name. No valid name is also an initiator name.
@@ -41,6 +45,19 @@ func (s *State) HostName(initiator string) string {
 // SetHost adds a host, in place of any that has its name or its initiator.
 func (s *State) SetHost(h Host) {
 	s.Hosts = append(slices.DeleteFunc(s.Hosts, func(o Host) bool { return o.Name == h.Name || o.Initiator == h.Initiator }), h)
+}
+
+func (s *State) hasTransports() bool {
+	return slices.ContainsFunc(s.Hosts, func(h Host) bool { return h.Transport != "" }) ||
+		slices.ContainsFunc(s.Targets, func(t Target) bool { return t.Transport != "" })
+}
+
+// storable returns a transport, or "" if the format level cannot store one.
+func (s *State) storable(transport string) string {
+	if s.Level < meta.LevelFormat8 {
+		return ""
+	}
+	return transport
 }
 
 // A cluster keeps each host in a setting. A name therefore never has two initiators, but concurrent

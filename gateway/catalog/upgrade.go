@@ -44,6 +44,11 @@ func (s *State) RequireLevel7(feature string) error {
 	return s.requireLevel(meta.LevelFormat7, feature)
 }
 
+// RequireLevel8 returns ErrUpgrade, naming the feature, below format level 8.
+func (s *State) RequireLevel8(feature string) error {
+	return s.requireLevel(meta.LevelFormat8, feature)
+}
+
 func (s *State) requireLevel(level uint8, feature string) error {
 	if s.Level >= level {
 		return nil

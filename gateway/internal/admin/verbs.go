@@ -39,6 +39,7 @@ type (
 		api.AttachService
 		api.CHAPRotationService
 		api.ConnectService
+		api.HostChanger
 		api.HostService
 		api.InitiatorService
 		api.Unmapper

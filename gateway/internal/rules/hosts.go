@@ -28,23 +28,31 @@ func ShowHost(s *catalog.State, initiator string) string {
 	return cmp.Or(s.HostName(initiator), initiator)
 }
 
-// CheckHost validates a host, and returns it with its initiator normalized.
-func CheckHost(name, initiator string) (catalog.Host, error) {
+// CheckHost validates a host, and returns it with its initiator and transport normalized.
+func CheckHost(name, initiator, transport string) (catalog.Host, error) {
 	initiator, err := catalog.CheckInitiatorName(initiator)
 	if err = cmp.Or(catalog.CheckHostName(name), err); err != nil {
 		return catalog.Host{}, Invalid("%w", err)
 	}
-	return catalog.Host{Name: name, Initiator: initiator}, nil
+	transport, err = CheckTransport(transport)
+	return catalog.Host{Name: name, Initiator: initiator, Transport: transport}, err
 }
 
-// AddHost adds a valid host. With rename, it replaces the name that the initiator has.
+// AddHost adds a valid host. With rename, it replaces the name that the initiator has. A host
+// that is given without a transport keeps its own.
 func AddHost(s *catalog.State, h catalog.Host, rename bool) error {
 	if err := Require(s, HostNames); err != nil {
 		return err
 	}
-	switch has, other := s.Host(h.Name), s.HostName(h.Initiator); {
-	case has != nil && *has == h:
-		return nil
+	if h.Transport != "" {
+		if err := Require(s, Transports); err != nil {
+			return err
+		}
+	}
+	has, other := s.Host(h.Name), s.HostName(h.Initiator)
+	switch {
+	case has != nil && has.Initiator == h.Initiator:
+		return checkSameTransport(s, h)
 	case has != nil:
 		return Conflict("host %s already exists, with the initiator %s: choose another name", h.Name, has.Initiator).Because(api.ReasonAlreadyExists)
 	case other != "" && !rename:
@@ -53,8 +61,28 @@ func AddHost(s *catalog.State, h catalog.Host, rename bool) error {
 	case other == "" && len(s.Hosts) >= catalog.MaxHosts:
 		return Conflict("the limit of %d hosts is reached: remove one", catalog.MaxHosts).Because(api.ReasonLimitReached)
 	}
+	if other != "" {
+		h.Transport = cmp.Or(h.Transport, s.Host(other).Transport)
+	}
 	s.SetHost(h)
+	if h.Transport != "" {
+		return SetTransport(s, h.Initiator, h.Transport)
+	}
 	return nil
+}
+
+// checkSameTransport refuses to repeat AddHost with another transport.
+func checkSameTransport(s *catalog.State, h catalog.Host) error {
+	has := HostTransports(s)[h.Initiator]
+	if h.Transport == "" || h.Transport == has {
+		return nil
+	}
+	with := "without a transport"
+	if has != "" {
+		with = "with the transport " + has
+	}
+	return Conflict(`host %s already exists, %s: to change that, run "isergate host set %[1]s --transport %[3]s"`,
+		h.Name, with, h.Transport).Because(api.ReasonAlreadyExists)
 }
 
 // DescribeMapping is the API's view of a LUN's place.

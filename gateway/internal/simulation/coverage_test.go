@@ -21,7 +21,6 @@ const seedsForCoverage = 1000
 // exemptRoutes says why a route that is no GET has no action of its own.
 var exemptRoutes = map[string]string{
 	"testWebhook": "it changes nothing",
-	"connectHost": "it changes nothing",
 	"probeBucket": "it only writes and removes probe objects",
 
 	"uploadVolume":   "a replica sends it when its journal fills",

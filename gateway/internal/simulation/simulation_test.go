@@ -113,7 +113,7 @@ func siteActions() []simAction {
 }
 
 func copyActions() []simAction {
-	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions(), hostNameActions(), importActions())
+	return slices.Concat(volumeActions(), snapshotActions(), deletionActions(), hostActions(), hostNameActions(), transportActions(), importActions())
 }
 
 func (s *simulation) run() {

@@ -191,7 +191,7 @@ func (p *SitePair) Furnish(far *SimBucket) (check func(*WorldSite)) {
 	valid := p.Token(p.A, "driver")
 	NoError(t, ErrorOf(a.CreateVolume(ctx, api.CreateVolume{Name: "db", SizeBytes: 1 << 20, Encrypt: true, Labels: &api.Labels{"tier": "gold"}})))
 	NoError(t, ErrorOf(a.ProtectVolume(ctx, "db")))
-	NoError(t, ErrorOf(a.AddHost(ctx, "db1", api.AddHost{Initiator: "iqn.2026-11.com.example:db1"})))
+	NoError(t, ErrorOf(a.AddHost(ctx, "db1", api.AddHost{Initiator: "iqn.2026-11.com.example:db1", Transport: "tcp"})))
 	NoError(t, ErrorOf(a.AttachVolume(ctx, "db", "db1", api.AttachVolume{})))
 	NoError(t, ErrorOf(a.CreateSchedule(ctx, api.CreateSchedule{ScheduleSpec: api.ScheduleSpec{Name: "auto", Volumes: []string{"db", "v"}, EverySeconds: 3600, Keep: 3}})))
 	NoError(t, ErrorOf(a.AddMirror(ctx, api.AddMirror{Name: "far", URL: far.URL})))

@@ -41,6 +41,10 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	if err != nil {
 		return out, err
 	}
+	transport, err := a.transportToState(ctx, r)
+	if err != nil {
+		return out, err
+	}
 	var added bool
 	var sessions map[string]int
 	if len(a.opt.Catalog.State().Targets) >= catalog.TargetLimit {
@@ -60,7 +64,8 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		}
 		out = describeAttachment(s, api.ScopeOf(ctx), t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
 		out.CHAP = credentials(t.ACL(host).CHAP)
-		if !added && !missing {
+		restated := rules.StateTransport(s, t, transport)
+		if !added && !missing && !restated {
 			return errUnchanged
 		}
 		return nil

@@ -15,17 +15,20 @@ import (
 )
 
 // Connect implements api.ConnectService.
-func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (out api.Instructions, err error) {
+func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (api.Instructions, error) {
+	return a.instructions(ctx, new(a.opt.Catalog.State()), target, kind, initiator)
+}
+
+func (a *Service) instructions(ctx context.Context, state *catalog.State, target, kind, initiator string) (out api.Instructions, err error) {
 	kinds := api.ConnectKinds()
 	if out.Kind = cmp.Or(strings.ToLower(kind), kinds[0]); !slices.Contains(kinds, out.Kind) {
 		return out, rules.Invalid("unknown kind of host %q: use one of %s; Proxmox hosts are linux or multipath", kind, strings.Join(kinds, ", "))
 	}
-	state := a.opt.Catalog.State()
-	t, err := rules.FindTarget(&state, target)
+	t, err := rules.FindTarget(state, target)
 	if err != nil {
 		return out, err
 	}
-	h := connect.Host{Target: a.describeTarget(&state, t, 0)}
+	h := connect.Host{Target: a.describeTarget(state, t, 0)}
 	for _, lun := range t.LUNs {
 		if lun.IsSnapshot() {
 			h.NAAs = append(h.NAAs, rules.SnapshotNAA(lun))
@@ -44,15 +47,16 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 		h.ACL = rules.DescribeACL(*acl)
 	}
 	transport := config.TransportTCP
-	if out.Kind == "linux-iser" {
+	if out.Kind == iserScriptKind {
 		transport = config.TransportISER
 	}
-	if h.Portals, err = a.portalsFor(ctx, transport); err != nil {
+	paths := a.opt.Paths(ctx)
+	if h.Portals, err = a.portalsFor(paths, state.Node.String(), transport); err != nil {
 		return out, err
 	}
 	if transport == config.TransportISER {
-		for _, p := range a.opt.Paths(ctx) {
-			if p.Address == h.Portals[0] {
+		for _, p := range paths {
+			if p.Address == h.Portals[0] && slices.Contains(p.Transports, transport) {
 				h.Fabrics = p.Fabrics
 			}
 		}
@@ -62,19 +66,22 @@ func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (
 }
 
 // portalsFor returns this node's portals that serve a transport, and then those of the other nodes.
-func (a *Service) portalsFor(ctx context.Context, transport string) (addresses []string, err error) {
+func (a *Service) portalsFor(paths []api.Path, self, transport string) (addresses []string, err error) {
 	for _, p := range a.opt.OwnPortals(transport) {
 		addresses = append(addresses, p.Address)
 	}
 	if a.opt.Config.Cluster.Witness {
 		return nil, rules.Conflict("this node is a witness and has no portal: run the command on another node")
 	}
+	if addresses == nil && transport == config.TransportTCP {
+		return nil, rules.Conflict("no portal of this node serves tcp: use --for %s, or check transport= in its portals", iserScriptKind)
+	}
 	if addresses == nil {
 		return nil, rules.Conflict("no portal of this node serves %s: check transport= in its portals", transport)
 	}
-	for _, node := range a.opt.Fleet.Nodes(ctx) {
-		if !node.Self {
-			addresses = append(addresses, node.Portals...)
+	for _, p := range paths {
+		if p.Node != self && slices.Contains(p.Transports, transport) {
+			addresses = append(addresses, p.Address)
 		}
 	}
 	return addresses, nil

@@ -61,19 +61,25 @@ func (a *Service) hostDescriber(ctx context.Context, state *catalog.State) func(
 	}
 	nodes := a.opt.Fleet.Nodes(ctx)
 	hostPaths := paths.New(state, nodes, paths.FromGathered(nodes, all)).HostPaths()
+	transports := rules.HostTransports(state)
 	return func(h catalog.Host, disks []string) api.Host {
 		return api.Host{
 			Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks...), Sessions: counts[h.Initiator], Paths: hostPaths[h.Initiator],
-			Load: loads[h.Initiator],
+			Load: loads[h.Initiator], Transport: transports[h.Initiator],
 		}
 	}
 }
 
 // AddHost implements api.HostService.
 func (a *Service) AddHost(ctx context.Context, name string, r api.AddHost) (api.Host, error) {
-	h, err := rules.CheckHost(name, r.Initiator)
+	h, err := rules.CheckHost(name, r.Initiator, r.Transport)
 	if err != nil {
 		return api.Host{}, err
+	}
+	if h.Transport != "" {
+		if err := checkServed(a.opt.Paths(ctx), h.Transport); err != nil {
+			return api.Host{}, err
+		}
 	}
 	state, err := a.opt.Volumes.Update(func(s *catalog.State) error { return rules.AddHost(s, h, r.Rename) })
 	if err != nil {

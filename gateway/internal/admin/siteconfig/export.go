@@ -90,7 +90,7 @@ func Export(state *catalog.State) (api.Export, secrets) {
 	}
 	for _, t := range state.Targets {
 		d := rules.DescribeTarget(state, &t, false, 0)
-		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope})
+		out.Targets = append(out.Targets, api.ExportedTarget{Name: d.Name, LUNs: d.LUNs, ACLs: d.ACLs, Host: t.Host, Scope: t.Scope, Transport: t.Transport})
 		for _, acl := range t.ACLs {
 			if acl.CHAP != nil {
 				all[standby.SecretKey(t.Name, acl.Initiator)] = acl.CHAP

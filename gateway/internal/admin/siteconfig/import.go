@@ -233,24 +233,6 @@ func (m *merge) targets(s *catalog.State) error {
 	return nil
 }
 
-// host adds a name. One that conflicts is left out, unless the export is current: this site's names
-// then date from before its handover.
-func (m *merge) host(s *catalog.State, x api.ExportedHost) error {
-	h, err := rules.CheckHost(x.Name, x.Initiator)
-	if has := s.Host(h.Name); err != nil || has != nil && *has == h {
-		return err
-	}
-	if m.partial {
-		s.Hosts = slices.DeleteFunc(s.Hosts, func(own catalog.Host) bool { return own.Name == h.Name })
-	}
-	if err := rules.AddHost(s, h, m.partial); err != nil {
-		m.warn("the host name %s is left out: %v", h.Name, err)
-		return nil
-	}
-	m.change("host add %s %s", h.Name, h.Initiator)
-	return nil
-}
-
 func (m *merge) target(s *catalog.State, x api.ExportedTarget) error {
 	name, err := catalog.CheckName(x.Name)
 	if err != nil {
@@ -264,6 +246,9 @@ func (m *merge) target(s *catalog.State, x api.ExportedTarget) error {
 			return err
 		}
 		m.change("target create %s", name)
+	}
+	if err := m.targetTransport(s, s.Target(name), x); err != nil {
+		return err
 	}
 	for _, lun := range x.LUNs {
 		if err := m.postpone(m.lun(s, s.Target(name), lun)); err != nil {
@@ -365,16 +350,4 @@ func (m *merge) trash(s *catalog.State, x api.ExportedVolume) bool {
 		m.warn("volume %s was deleted before the export; to delete it here too, run: isergate volume delete %[1]s --purge-after 7d", v.Name)
 	}
 	return err != nil
-}
-
-// hostTarget gives a target that an import has created the host and scope of the export.
-func (m *merge) hostTarget(s *catalog.State, t *catalog.Target, x api.ExportedTarget) (err error) {
-	if x.Host == "" {
-		return nil
-	}
-	if t.Host, err = catalog.CheckInitiatorName(x.Host); err != nil || !catalog.IsHostTarget(t.Name) {
-		return rules.Invalid("target %s cannot belong to the host %.230q", t.Name, x.Host)
-	}
-	t.Scope = x.Scope
-	return rules.Require(s, rules.Attachments)
 }

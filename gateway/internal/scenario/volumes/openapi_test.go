@@ -41,6 +41,7 @@ const workingRequests = `
 	changeNode {"state":"up"}
 	addMirror {"name":"m","url":"OTHER/mirror","credentials":{}}
 	addHost {"initiator":"iqn.2026-11.com.example:named"}
+	changeHost {"transport":"tcp"}
 	renameVolume {"name":"renamed"}`
 
 // wellFormedRequests name what does not exist. Only their incomplete forms are sent, which must be invalid.
