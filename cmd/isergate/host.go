@@ -34,9 +34,9 @@ func (c *cli) hostList() *cobra.Command {
 			return c.printRankedHosts(hosts, by)
 		}
 		return c.print(hosts, func(w io.Writer) {
-			row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES", "PATHS")
+			row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES", "PATHS", "TRANSPORT")
 			for _, h := range hosts {
-				row(w, dash(h.Name), h.Initiator, h.Sessions, shortList(h.Volumes), pathSummary(h.Paths))
+				row(w, dash(h.Name), h.Initiator, h.Sessions, shortList(h.Volumes), pathSummary(h.Paths), transportSummary(h))
 			}
 		})
 	})
@@ -68,8 +68,9 @@ func (c *cli) hostShow() *cobra.Command {
 			row(w, "Initiator", h.Initiator)
 			row(w, "Volumes", list(h.Volumes))
 			row(w, "Sessions", h.Sessions)
+			row(w, "Transport", cmp.Or(h.Transport, "not stated"))
 			for _, p := range h.Paths {
-				row(w, "Path through "+p.NodeName, p.State)
+				row(w, "Path through "+p.NodeName, describePath(p))
 			}
 			for _, a := range h.Attachments {
 				row(w, "Disk "+api.LUN{Volume: a.Volume, Snapshot: a.Snapshot}.Disk(), fmt.Sprintf("%s, LUN %d of %s", accessOf(a), a.LUN, a.Target))

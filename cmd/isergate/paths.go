@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -45,6 +47,46 @@ func pathSummary(paths []api.HostPath) string {
 		return fmt.Sprintf("%d of %d", up, len(paths))
 	}
 	return fmt.Sprintf("%d of %d (%s)", up, len(paths), strings.Join(notes, "; "))
+}
+
+// transportSummary is a host's entry in the column TRANSPORT, such as "iser (tcp to gw1)". Without a
+// stated transport, it begins with the one that the host uses.
+func transportSummary(h api.Host) string {
+	used := ""
+	var wrong []string
+	for _, p := range h.Paths {
+		if p.WrongTransport {
+			wrong = append(wrong, p.NodeName)
+		}
+		if used != config.TransportISER && p.Transport != "" {
+			used = p.Transport
+		}
+		if used == api.BothTransports {
+			used = config.TransportISER
+		}
+	}
+	meant, other := cmp.Or(h.Transport, used), config.TransportTCP
+	if wrong == nil {
+		return dash(meant)
+	}
+	if meant == config.TransportTCP {
+		other = config.TransportISER
+	}
+	return fmt.Sprintf("%s (%s to %s)", meant, other, strings.Join(wrong, ", "))
+}
+
+// describePath returns a path's state and transport, such as "up, tcp (wrong transport)".
+func describePath(p api.HostPath) string {
+	text := p.State
+	if p.Transport == api.BothTransports {
+		text += ", iser and tcp"
+	} else if p.Transport != "" {
+		text += ", " + p.Transport
+	}
+	if p.WrongTransport {
+		text += " (wrong transport)"
+	}
+	return text
 }
 
 // survivalWithPaths returns what a volume survives, with the hosts for which that does not hold.

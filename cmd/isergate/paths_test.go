@@ -51,3 +51,23 @@ func TestIgnoredHosts(t *testing.T) {
 		}
 	}
 }
+
+func TestTransportSummary(t *testing.T) {
+	tcp, iser := api.HostPath{Transport: "tcp"}, api.HostPath{Transport: "iser"}
+	wrong := func(node, transport string) api.HostPath {
+		return api.HostPath{NodeName: node, Transport: transport, WrongTransport: true}
+	}
+	for want, h := range map[string]api.Host{
+		"-":                  {Paths: []api.HostPath{{}}},
+		"iser":               {Transport: "iser"},
+		"tcp":                {Paths: []api.HostPath{tcp, {}}},
+		"iser (tcp to a, c)": {Paths: []api.HostPath{wrong("a", "tcp"), iser, wrong("c", "tcp")}},
+		"iser (tcp to a, b)": {Paths: []api.HostPath{wrong("a", api.BothTransports), wrong("b", "tcp")}},
+		"iser (tcp to a)":    {Transport: "iser", Paths: []api.HostPath{wrong("a", "tcp")}},
+		"tcp (iser to b)":    {Transport: "tcp", Paths: []api.HostPath{tcp, wrong("b", "iser")}},
+	} {
+		if got := transportSummary(h); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -327,6 +327,14 @@ groups:
           summary: A host lacks a path to {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateHostWrongTransport
+        expr: max by (job, code) (isergate_problems{code="wrong_transport"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A host of {{ $labels.job }} has a path on the wrong transport
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateWebhookFailing
         expr: max by (job, code) (isergate_problems{code="webhook_failing"}) > 0
         for: 10m

@@ -75,6 +75,7 @@ const (
 	ProblemCredentialExpiring  ProblemCode = "credential_expiring"
 	ProblemSinglePath          ProblemCode = "single_path"
 	ProblemPathMissing         ProblemCode = "path_missing"
+	ProblemWrongTransport      ProblemCode = "wrong_transport"
 	ProblemHostDisconnected    ProblemCode = "host_disconnected"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"

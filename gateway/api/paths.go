@@ -5,7 +5,15 @@ type HostPath struct {
 	Node     string `json:"node"` // ID
 	NodeName string `json:"node_name"`
 	State    string `json:"state"` // up, missing or node down
+	// Transport is that of the host's sessions there: tcp, iser or BothTransports. It is empty without any.
+	Transport string `json:"transport,omitempty"`
+	// WrongTransport marks a path with a session on another transport than the host is meant to use. A
+	// host without a stated transport is meant to use iSER if any of its sessions does.
+	WrongTransport bool `json:"wrong_transport,omitempty"`
 }
+
+// BothTransports stands for sessions over iSER and over TCP.
+const BothTransports = "both"
 
 // The values of HostPath.State.
 const (
@@ -37,4 +45,8 @@ type Login struct {
 	// Unused means that no session has sent a command, so nothing shows that the host can use the path.
 	Unused  bool    `json:"unused,omitempty"`
 	Seconds float64 `json:"seconds"` // since the first login, or since the host has been absent
+	// Transport is as in HostPath. Releases before 0.7.0 leave it out.
+	Transport string `json:"transport,omitempty"`
+	// TransportSeconds is the time since a transport was added, or the host's stated one has changed.
+	TransportSeconds float64 `json:"transport_seconds,omitempty"`
 }

@@ -53,6 +53,7 @@ var Kinds = []Kind{
 	{api.ProblemHostDisconnected, api.SeverityNotice, "Host not connected", api.ActionDismiss},
 	{api.ProblemSinglePath, api.SeverityNotice, "Host has one path", api.ActionDismiss},
 	{api.ProblemPathMissing, api.SeverityNotice, "Host lacks a path", api.ActionDismiss},
+	{api.ProblemWrongTransport, api.SeverityNotice, "Host uses the wrong transport", api.ActionDismiss},
 	{api.ProblemPurgeWithheld, api.SeverityNotice, "Mirror keeps a purged volume", api.ActionDismiss},
 	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},
 }

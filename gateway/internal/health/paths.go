@@ -10,7 +10,7 @@ import (
 )
 
 // pathCodes are the problems of hosts. Each lists all hosts that have it.
-var pathCodes = []api.ProblemCode{api.ProblemHostDisconnected, api.ProblemSinglePath, api.ProblemPathMissing}
+var pathCodes = []api.ProblemCode{api.ProblemHostDisconnected, api.ProblemSinglePath, api.ProblemPathMissing, api.ProblemWrongTransport}
 
 // OfHosts reports whether the problems of a code list hosts.
 func OfHosts(code api.ProblemCode) bool { return slices.Contains(pathCodes, code) }
@@ -22,6 +22,8 @@ type pathHistory struct {
 	lacking []string
 	// more means that the record names only the first hosts, and that no host had a single path.
 	more bool
+	// mismatched has the hosts of wrong_transport, if that is open.
+	mismatched []string
 }
 
 // lacked reports whether a host was last recorded under path_missing.
@@ -41,10 +43,36 @@ func (m *Monitor) pathHistory() pathHistory {
 		h.lacking = r.Problem.Hosts
 		h.more = len(h.lacking) == maxNamed && !m.IsOpen(string(api.ProblemSinglePath))
 	}
+	if r := m.opened(string(api.ProblemWrongTransport)); r != nil {
+		h.mismatched = r.Problem.Hosts
+	}
 	return h
 }
 
-// paths finds the hosts that lack sessions.
+// withoutDismissed drops the findings of hosts that an operator has accepted, so that they do not hide
+// a new host. If there is none, it keeps all.
+func withoutDismissed[T any](all []T, dismissed []string, host func(T) string) []T {
+	news := slices.DeleteFunc(slices.Clone(all), func(x T) bool {
+		_, found := slices.BinarySearch(dismissed, host(x))
+		return found
+	})
+	if len(news) == 0 {
+		return all
+	}
+	return news
+}
+
+// connectCommand returns the command that sets up a named host, which needs no quoting. It states an
+// inferred transport, so that the script cannot choose the other one.
+func connectCommand(host, inferred string) string {
+	flag := ""
+	if inferred != "" {
+		flag = " --transport " + inferred
+	}
+	return fmt.Sprintf("isergate host connect %s%s | ssh %[1]s sh", host, flag)
+}
+
+// paths finds the hosts that lack sessions, or have the wrong ones.
 func (e *evaluation) paths() {
 	if e.Paths == nil {
 		return
@@ -62,16 +90,9 @@ func (e *evaluation) paths() {
 		gaps[code] = append(gaps[code], g)
 	}
 	for code, all := range gaps {
-		// The hosts that an operator has accepted must not hide a new one.
-		news := slices.DeleteFunc(slices.Clone(all), func(g paths.Gap) bool {
-			_, dismissed := slices.BinarySearch(e.pathHistory.dismissed[code], g.Host)
-			return dismissed
-		})
-		if len(news) > 0 {
-			all = news
-		}
-		e.pathProblem(code, all)
+		e.pathProblem(code, withoutDismissed(all, e.pathHistory.dismissed[code], func(g paths.Gap) string { return g.Host }))
 	}
+	e.transports()
 }
 
 func (e *evaluation) pathProblem(code api.ProblemCode, gaps []paths.Gap) {
@@ -97,7 +118,35 @@ func (e *evaluation) pathProblem(code api.ProblemCode, gaps []paths.Gap) {
 	}
 	f.Command = "isergate session list"
 	if i := slices.IndexFunc(gaps, func(g paths.Gap) bool { return g.Scripted }); i >= 0 {
-		f.Command = fmt.Sprintf("isergate host connect %s | ssh %[1]s sh", gaps[i].Host) // a name needs no quoting
+		f.Command = connectCommand(gaps[i].Host, gaps[i].Inferred)
+	}
+}
+
+// transports finds the paths on the wrong transport. A host that has the problem gets no new grace
+// period, so that it stays open when the host logs in again in the same way.
+func (e *evaluation) transports() {
+	const code = api.ProblemWrongTransport
+	all := slices.DeleteFunc(e.Paths.Mismatches(), func(m paths.Mismatch) bool {
+		return !m.Lasting && !slices.Contains(e.pathHistory.mismatched, m.Host)
+	})
+	if len(all) == 0 {
+		return
+	}
+	all = withoutDismissed(all, e.pathHistory.dismissed[code], func(m paths.Mismatch) string { return m.Host })
+	f, _ := e.problem(code, "")
+	var lines []string
+	for _, m := range all {
+		f.Hosts, lines = append(f.Hosts, m.Host), append(lines, m.String())
+		for _, id := range m.Nodes() {
+			f.on(id)
+		}
+	}
+	f.Hosts, f.Detail = slices.Compact(f.Hosts), strings.Join(slices.Compact(lines), "; ")
+	f.Summary = paths.SummarizeMismatches(all) + "."
+	f.Next = `Check the RDMA adapters of the host and the nodes, and connect the host again. If it should use the other transport, run "isergate host set".`
+	f.Command = "isergate host list"
+	if i := slices.IndexFunc(all, func(m paths.Mismatch) bool { return m.Scripted }); i >= 0 {
+		f.Command = connectCommand(all[i].Host, all[i].Inferred)
 	}
 }
 
@@ -112,7 +161,10 @@ func pathsCannotTell(in *Input, p *api.Problem, found []api.Problem) bool {
 		nodes, least = nil, 2
 	}
 	unexplained := func(host string) bool {
-		listed := slices.ContainsFunc(found, func(other api.Problem) bool { return slices.Contains(other.Hosts, host) })
+		listed := slices.ContainsFunc(found, func(other api.Problem) bool {
+			unrelated := p.Code == api.ProblemWrongTransport || other.Code == api.ProblemWrongTransport
+			return !unrelated && slices.Contains(other.Hosts, host)
+		})
 		return !listed && !in.Paths.Reaches(host, nodes, least)
 	}
 	return len(p.Hosts) == 0 || slices.ContainsFunc(p.Hosts, unexplained) // an older release records no hosts

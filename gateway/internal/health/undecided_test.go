@@ -30,7 +30,7 @@ func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 		"over_budget":            func(in *Input, _ *api.VolumeSummary, _ string) { in.Budget.Amount = 1 },
 		"bucket_damaged:history": func(in *Input, s *api.VolumeSummary, _ string) { s.BucketDownSince = &in.Overview.Time },
 		"uploads_behind:failing": func(_ *Input, s *api.VolumeSummary, _ string) { s.UploadWaitSeconds = 15 },
-		"host_disconnected path_missing single_path": func(in *Input, _ *api.VolumeSummary, _ string) {
+		"host_disconnected path_missing single_path wrong_transport": func(in *Input, _ *api.VolumeSummary, _ string) {
 			setPaths(in, map[string]string{"db1": "a"}, "c")
 		},
 	} {

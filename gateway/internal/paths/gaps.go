@@ -23,6 +23,8 @@ type Gap struct {
 	Sessions int // servers at which it is logged in
 	// Scripted means that the host has a name and attachments, so "host connect" can set it up.
 	Scripted bool
+	// Inferred is iser if the host uses that although no transport is stated.
+	Inferred string
 	missing  []*server
 }
 
@@ -52,7 +54,7 @@ func (l *link) leftWithin(s *server, d time.Duration) bool {
 // restart of one does not hide a missing path to another. Only named hosts are expected to log in.
 func (v *View) Gaps(now time.Time) (gaps []Gap) {
 	for _, l := range v.links {
-		g := Gap{Host: l.host, Sessions: len(l.sessions), Scripted: l.named && l.attached}
+		g := Gap{Host: l.host, Sessions: len(l.sessions), Scripted: l.scripted(), Inferred: l.inferred()}
 		if g.missing = v.missing(l); g.missing != nil || v.disconnected(l, now) {
 			gaps = append(gaps, g)
 		}
@@ -113,17 +115,22 @@ func (v *View) Reaches(host string, nodes []string, least int) bool {
 // Summarize returns a sentence of bounded length, without its full stop, for gaps that are sorted
 // by host.
 func Summarize(gaps []Gap) string {
-	const most = 3
 	var groups []group
 	for _, g := range gaps {
-		groups = addTo(groups, g.lacks(), g.Host)
+		groups = addTo(groups, "no session with "+g.lacks(), g.Host)
 	}
+	return sentence(groups, "has", "have", "more paths are missing")
+}
+
+// sentence joins the first groups, each as its hosts, a verb and its phrase. rest stands for the others.
+func sentence(groups []group, singular, plural, rest string) string {
+	const most = 3
 	var parts []string
 	for _, g := range groups[:min(len(groups), most)] {
-		parts = append(parts, fmt.Sprintf("%s %s no session with %s", hostNames(g.hosts), verb(g.hosts, "has", "have"), g.nodes))
+		parts = append(parts, fmt.Sprintf("%s %s %s", hostNames(g.hosts), verb(g.hosts, singular, plural), g.nodes))
 	}
 	if len(groups) > most {
-		parts = append(parts, "more paths are missing")
+		parts = append(parts, rest)
 	}
 	text := strings.Join(parts, "; ")
 	return strings.ToUpper(text[:1]) + text[1:]

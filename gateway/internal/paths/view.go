@@ -1,5 +1,5 @@
 // Package paths is the one definition of a host's paths: which servers it is logged in to, which it
-// lacks, and whose loss would cut it off from its disks.
+// lacks, which use the wrong transport, and whose loss would cut it off from its disks.
 //
 // A path belongs to an initiator and a target, because a host with several targets logs in to each.
 // Targets without LUNs are ignored. A node that does not report its sessions proves neither that a
@@ -42,9 +42,18 @@ type link struct {
 	named    bool
 	expected bool // the host should be logged in
 	attached bool // the target is the host's own
+	scoped   bool // a driver logs in to the target, and the host's script leaves it alone
 	at       map[*server]api.Login
 	sessions []*server
+
+	stated string // the transport, or ""
+	// iserSeconds is the age of the host's oldest iSER path to any target, and usesISER says that it has one.
+	usesISER    bool
+	iserSeconds float64
 }
+
+// scripted reports whether "host connect" can set up the link.
+func (l *link) scripted() bool { return l.named && l.attached && !l.scoped }
 
 // New returns the view of a site. logins has an entry, by node ID, for each node that has reported.
 func New(state *catalog.State, nodes []api.ClusterNode, logins map[string]*api.Logins) *View {
@@ -70,13 +79,13 @@ func New(state *catalog.State, nodes []api.ClusterNode, logins map[string]*api.L
 			targets[t.Name] = t
 		}
 	}
-	links := map[pair]*link{}
+	links, stated := map[pair]*link{}, statedTransports(state)
 	linkOf := func(p pair) *link {
 		if links[p] == nil {
 			name := names[p.initiator]
 			links[p] = &link{
 				pair: p, host: cmp.Or(name, p.initiator), named: name != "", attached: targets[p.target].Host == p.initiator,
-				at: map[*server]api.Login{},
+				scoped: targets[p.target].Scope != "", stated: stated(p), at: map[*server]api.Login{},
 			}
 			v.links = append(v.links, links[p])
 		}
@@ -106,6 +115,7 @@ func New(state *catalog.State, nodes []api.ClusterNode, logins map[string]*api.L
 			l.expected = false
 		}
 	}
+	v.findISERHosts()
 	slices.SortFunc(v.links, func(a, b *link) int { return cmp.Or(cmp.Compare(a.host, b.host), cmp.Compare(a.target, b.target)) })
 	return v
 }
@@ -126,6 +136,10 @@ func (v *View) HostPaths() map[string][]api.HostPath {
 				p.State = api.PathNodeDown
 			} else if slices.ContainsFunc(links, func(l *link) bool { return !slices.Contains(l.sessions, s) }) {
 				p.State = api.PathMissing
+			}
+			for _, l := range links {
+				p.Transport = joinTransports(p.Transport, l.at[s].Transport)
+				p.WrongTransport = p.WrongTransport || l.wrongAt(s)
 			}
 			all[initiator] = append(all[initiator], p)
 		}

@@ -58,7 +58,7 @@ func TestHostPaths(t *testing.T) {
 	s.addTarget("second")
 	s.logIn("second", "a")
 	s.kill(2, 0)
-	if got := fmt.Sprint(s.view().HostPaths()); got != "map[i:[{a a up} {b b missing} {c c node down}]]" {
+	if got := fmt.Sprint(s.view().HostPaths()); got != "map[i:[{a a up  false} {b b missing  false} {c c node down  false}]]" {
 		t.Error(got)
 	}
 }

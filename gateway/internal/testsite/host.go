@@ -20,6 +20,7 @@ type simHost struct {
 	w    *SimWorld
 	Name string
 	Chap *iscsiclient.CHAP
+	ISER *iscsiclient.ISER // nil for TCP
 	net  *simnet.Interface
 }
 
@@ -49,7 +50,7 @@ func (s *SimSession) Reconnect(n *SimNode) error {
 	h := s.Host
 	next, err := iscsiclient.Dial(h.w.T.Context(), iscsiclient.Options{
 		Portal: n.Net.Address(simnet.PortalPort), DialContext: h.net.DialContext, InitiatorName: h.Name, TargetName: s.target,
-		ISID: pdu.ISID{0x80, 5: 1}, CHAP: h.Chap, QueueDepth: 8, PingInterval: -1,
+		ISID: pdu.ISID{0x80, 5: 1}, CHAP: h.Chap, ISER: h.ISER, QueueDepth: 8, PingInterval: -1,
 	})
 	if err == nil {
 		s.current = next

@@ -517,6 +517,12 @@ var problemCases = []struct {
 		s.logIn(nodes[0], nodes[1])
 		return nodes[0], func() { s.logIn(nodes[2]) }
 	}},
+	{code: api.ProblemWrongTransport, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		g.run("host", "add", "db1", "iqn.2026-11.io.isergate:oracle", "--transport", "iser")
+		s.logIn(g)
+		return g, func() { g.run("host", "set", "db1", "--transport", "tcp") }
+	}},
 	{code: api.ProblemHostDisconnected, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g := s.plain()
 		g.run("host", "add", "db1", "iqn.2026-11.com.example:db1")

@@ -109,11 +109,17 @@ func (a *Service) addPaths(o *api.Overview, logins map[string]*api.Logins) *path
 // peerReportWithLogins completes the report of an older release from its list of sessions.
 func peerReportWithLogins(c fleet.Node, ctx context.Context) (api.Report, error) {
 	r, err := peerReport(c, ctx)
-	if err != nil || r.Logins != nil {
+	complete := r.Logins != nil && !paths.LackTransports(r.Logins)
+	if err != nil || complete {
 		return r, err
 	}
-	if sessions, err := c.Sessions(ctx); err == nil { // otherwise its paths stay unknown
+	sessions, err := c.Sessions(ctx)
+	switch {
+	case err != nil: // its paths, or their transports, stay unknown
+	case r.Logins == nil:
 		r.Logins = paths.FromSessions(time.Now(), r.Status.Started, sessions)
+	default:
+		paths.AddTransports(r.Logins, time.Now(), sessions)
 	}
 	return r, nil
 }

@@ -159,7 +159,7 @@ func TestTCPCommandsOfAnISERHost(t *testing.T) {
 		t, ctx := w.T, w.T.Context()
 		twoPortals := func(c *config.Config) {
 			servingOnly(config.TransportISER)(c)
-			c.Portals = append(c.Portals, config.Portal{Listen: strings.Replace(c.Portals[0].Listen, "3260", "3261", 1), Transport: config.TransportTCP})
+			c.Portals = append(c.Portals, config.Portal{Listen: strings.Replace(c.Portals[0].Listen, "3260", "3270", 1), Transport: config.TransportTCP})
 		}
 		c := w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Configure: twoPortals}).Client()
 		addTransportHosts(t, c, "iser")

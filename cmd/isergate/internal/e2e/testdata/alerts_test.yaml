@@ -650,6 +650,22 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#path_missing
       - {alertname: IsergateHostPathMissing, eval_time: 40m, exp_alerts: []}
 
+  - name: HostWrongTransport
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="wrong_transport",severity="notice"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateHostWrongTransport, eval_time: 24m, exp_alerts: []}
+      - alertname: IsergateHostWrongTransport
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: wrong_transport}
+            exp_annotations:
+              summary: A host of isergate has a path on the wrong transport
+              runbook: /usr/share/doc/isergate/runbook.md#wrong_transport
+      - {alertname: IsergateHostWrongTransport, eval_time: 40m, exp_alerts: []}
+
   - name: BucketsDiffer
     interval: 1m
     input_series:
