@@ -34,6 +34,7 @@ func TestStrict(t *testing.T) {
 		TestReadIsNeverAnswered, TestResetDoesNotWaitForReads, TestResetDoesNotWaitForReaders,
 		TestBounceBuffersAreOnesOwn, TestPeerThatDoesNotRead, TestShutdownWithPeerThatDoesNotRead,
 		TestConnectionBreaks, TestLogout, TestNoGoroutinesLeft, TestTargetClose, TestTargetCloseIsBounded, TestSession,
+		TestPingsWhileTheWindowWaits,
 	} {
 		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
 		t.Run(strings.TrimPrefix(path.Ext(name), ".Test"), test)

@@ -43,28 +43,30 @@ func (b *submissions) tries(t *Task) bool {
 	return true
 }
 
-func (b *submissions) add(batch scsi.Batch) {
+// add notes a write that has joined a batch. The caller must start the batch that it returns, if any.
+func (b *submissions) add(batch scsi.Batch) (previous scsi.Batch) {
 	if batch != b.batch {
-		b.start()
+		previous = b.take()
 		b.batch = batch
 	}
+	return previous
 }
 
-// beforeReceive starts the commit unless more writes may follow at once.
-func (b *submissions) beforeReceive(dm Datamover) {
+// due returns the batch to start before the next Receive, unless more writes may follow at once.
+func (b *submissions) due(dm Datamover) scsi.Batch {
 	if b.batch == nil {
-		return
+		return nil
 	}
-	if b.pdus++; b.pdus >= maxBatch || !dm.Pending() {
-		b.start()
+	b.pdus++
+	if b.pdus < maxBatch && dm.Pending() {
+		return nil
 	}
+	return b.take()
 }
 
-func (b *submissions) start() {
-	if b.batch != nil {
-		b.batch.Start()
-		b.batch, b.pdus = nil, 0
-	}
+func (b *submissions) take() (batch scsi.Batch) {
+	batch, b.batch, b.pdus = b.batch, nil, 0
+	return batch
 }
 
 // submit is run for a write that may join a batch. If it does, the task continues in ready.

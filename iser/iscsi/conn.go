@@ -109,7 +109,9 @@ func (c *conn) run() {
 	if passed {
 		return
 	}
-	c.turn.writes.start()
+	if batch := c.turn.writes.take(); batch != nil {
+		batch.Start()
+	}
 	c.turn.timer.Stop()
 	c.pinger.stop()
 	c.ended(err)
@@ -312,7 +314,9 @@ func (c *conn) respondLogin(resp *pdu.LoginResponse, text []byte) error {
 // serve is full feature phase: it reads requests until the connection ends, or until another goroutine goes on with that: passed.
 func (c *conn) serve() (err error, passed bool) {
 	for {
-		c.turn.writes.beforeReceive(c.dm)
+		if !c.turn.start(c.turn.writes.due(c.dm)) {
+			return nil, true
+		}
 		p, err := c.dm.Receive()
 		if err != nil {
 			return err, false

@@ -4,6 +4,8 @@ import (
 	"math"
 	"sync/atomic"
 	"time"
+
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // turn says what the goroutine that receives a connection does. It executes commands itself, because waking another goroutine costs more than a
@@ -110,6 +112,26 @@ func (u *turn) takes(c *conn, t *Task, alone bool) bool {
 	return true
 }
 
+// watch begins work during which the receiver may be relieved. It returns the odd value of n.
+func (u *turn) watch() uint64 {
+	n := u.n.Add(1)
+	if u.ticking.CompareAndSwap(false, true) {
+		u.timer.Reset(watchTick)
+	}
+	return n
+}
+
+// start starts a batch, which may be nil. That takes locks of the medium, so it is watched like a
+// command. It reports whether it is still the caller's turn to receive.
+func (u *turn) start(batch scsi.Batch) bool {
+	if batch == nil {
+		return true
+	}
+	n := u.watch()
+	batch.Start()
+	return u.n.CompareAndSwap(n, n+1)
+}
+
 // executeTaken executes what takes left. It reports whether it is still the caller's turn to receive.
 func (c *conn) executeTaken() bool {
 	u := &c.turn
@@ -124,17 +146,15 @@ func (c *conn) executeTaken() bool {
 	submits, skip := u.submits, u.writes.skipOf(t)
 	t.ctx.solitary.Store(solitary)
 	t.ctx.receiver.Store(c)
-	n := u.n.Add(1)
-	if u.ticking.CompareAndSwap(false, true) {
-		u.timer.Reset(watchTick)
-	}
+	n := u.watch()
 	if submits {
 		batch := t.submit()
 		receives := u.n.CompareAndSwap(n, n+1)
 		if batch != nil && receives {
 			*skip = 0
-			u.writes.add(batch)
-		} else if batch != nil {
+			return u.start(u.writes.add(batch))
+		}
+		if batch != nil {
 			batch.Start()
 		}
 		return receives
