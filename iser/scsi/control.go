@@ -10,11 +10,20 @@ import (
 // testUnitReady is TEST UNIT READY (SPC-4, 6.47). Only a medium that cannot be used at
 // all, or not on this path, makes a unit not ready.
 func testUnitReady(ctx context.Context, c *call) Result {
-	_, _, err := c.medium().Mapped(ctx, 0, 1)
+	err := c.mediumReady(ctx)
 	if f, known := faultOf(err); known && f.key == NotReady || ctx.Err() != nil {
 		return c.failErr(ctx, err)
 	}
 	return Result{}
+}
+
+// mediumReady returns the error that the medium gives for its state.
+func (c *call) mediumReady(ctx context.Context) error {
+	if m, ok := c.medium().(interface{ Ready(context.Context) error }); ok {
+		return m.Ready(ctx)
+	}
+	_, _, err := c.medium().Mapped(ctx, 0, 1)
+	return err
 }
 
 // requestSense is REQUEST SENSE (SPC-4, 6.39): the oldest unit attention, which it

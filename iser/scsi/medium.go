@@ -94,7 +94,9 @@ type Medium interface {
 	Flush(ctx context.Context) error
 
 	// Mapped reports whether the blocks from lba on are backed by data, and for how
-	// many blocks (at least 1, at most max) that holds.
+	// many blocks (at least 1, at most max) that holds. TEST UNIT READY takes the
+	// medium's state from its error. If Mapped can wait for long, the medium should also
+	// have a method Ready(context.Context) error, which is then asked instead.
 	Mapped(ctx context.Context, lba, max uint64) (mapped bool, blocks uint64, err error)
 
 	// SetWriteCache is MODE SELECT of WCE: false raises ack to flush, durably; true

@@ -279,6 +279,15 @@ func (m medium) Flush(ctx context.Context) error {
 	return err
 }
 
+// Ready answers a host's path checks. Unlike Mapped, it never waits for the bucket.
+func (m medium) Ready(context.Context) error {
+	v, err := m.open()
+	if err != nil {
+		return err
+	}
+	return m.v.toSCSI(v.Serving())
+}
+
 // Mapped implements scsi.Medium.
 func (m medium) Mapped(ctx context.Context, lba, max uint64) (bool, uint64, error) {
 	v, err := m.open()

@@ -185,6 +185,15 @@ func (u *snapshotUnit) Read(ctx context.Context, e scsi.Extent) (scsi.Borrowed, 
 	return b, nil
 }
 
+// Ready is medium.Ready for a snapshot. It waits only while the snapshot is being opened.
+func (u *snapshotUnit) Ready(ctx context.Context) error {
+	r, err := u.open(ctx)
+	if err != nil {
+		return err
+	}
+	return toSCSI(r.Volume().Serving())
+}
+
 func (u *snapshotUnit) Mapped(ctx context.Context, lba, max uint64) (bool, uint64, error) {
 	r, err := u.open(ctx)
 	if err != nil {
