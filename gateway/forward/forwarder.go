@@ -120,7 +120,7 @@ func (f *Forwarder) Execute(ctx context.Context, v Volume, n scsi.Nexus, told fu
 			return scsi.Result{}, err
 		}
 	}
-	c := call{f: f, nexus: n, data: cmd.Data, head: header{kind: command}}
+	c := call{f: f, nexus: n, data: cmd.Data, head: header{kind: command}, repeatable: probesDisk(cmd.CDB)}
 	c.sum.Reset()
 	c.sending(early)
 	res, err := f.perform(ctx, v, &c, func(epoch uint64) []byte {
@@ -135,6 +135,21 @@ func (f *Forwarder) Execute(ctx context.Context, v Volume, n scsi.Nexus, told fu
 		return f.answerLost(ctx, v, &c, &r, early)
 	}
 	return res, err
+}
+
+// probesDisk reports whether a command is TEST UNIT READY, MODE SENSE or READ CAPACITY. They change
+// no data. If one of them hung, the host would end its session in the middle of a scan.
+func probesDisk(cdb []byte) bool {
+	if len(cdb) == 0 {
+		return false
+	}
+	switch cdb[0] {
+	case 0x00, 0x1A, 0x5A, 0x25:
+		return true
+	case 0x9E:
+		return len(cdb) > 1 && cdb[1]&0x1F == 0x10
+	}
+	return false
 }
 
 // Reset is scsi.Elsewhere.Reset for a volume, or with clear only ClearTaskSet.
@@ -178,7 +193,9 @@ func (f *Forwarder) perform(ctx context.Context, v Volume, c *call, payload func
 				return scsi.Result{}, errors.ErrUnsupported
 			} else if err = ctx.Err(); err != nil { // asked last: this process may have stood still since the command came
 				return scsi.Result{}, err
-			} else if res, err = out.do(ctx, c, payload(at.Epoch)); errors.Is(err, errLost) {
+			} else if res, err = out.do(ctx, c, payload(at.Epoch)); errors.Is(err, errLost) && c.repeatable {
+				err = errUnreached
+			} else if errors.Is(err, errLost) {
 				f.settle(ctx, v, out, at.Epoch)
 			} else if err == nil {
 				f.reached(v.ID(), position{at.Epoch, c.last})
@@ -323,6 +340,8 @@ type call struct {
 	data   scsi.Data // of the initiator; nil: none
 	head   header
 	events chan event
+
+	repeatable bool // it may be sent again after a lost connection
 
 	after cache.LSN   // the owner's last LSN as known when the command was sent
 	last  cache.LSN   // the owner's last LSN as reported with the result

@@ -71,6 +71,9 @@ func (c *call) forward(ctx context.Context, e Elsewhere) (res Result, here bool)
 		return c.attentionForBusy(ctx, res), false
 	case errors.Is(err, ErrHere), quiet && ctx.Err() == nil: // an INQUIRY is answered by whom it reaches
 		return Result{}, true
+	case ctx.Err() == nil && c.answersWithoutOwner(err):
+		c.unconfirmed = true
+		return Result{}, true
 	}
 	return c.attentionForBusy(ctx, c.failErr(ctx, err)), false
 }

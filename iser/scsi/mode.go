@@ -124,7 +124,7 @@ func modeSense10(ctx context.Context, c *call) Result {
 // bit is among the bytes that the initiator receives.
 func (c *call) replyModePages(ctx context.Context, data []byte, first int, alloc int64) Result {
 	res := c.reply(ctx, data, alloc)
-	if current := c.cdb[2]>>6 == 0; !current || res.Status != Good {
+	if current := c.cdb[2]>>6 == 0; !current || res.Status != Good || c.unconfirmed {
 		return res
 	}
 	received := int(min(res.DataIn, c.cmd.Data.InLength()))
@@ -146,6 +146,9 @@ func (c *call) modePages(pcPage, sub byte) ([]byte, fault, bool) {
 		return nil, invalidCDB(3, -1), false
 	}
 	state := c.unit.modeState()
+	if c.unconfirmed { // the cache may have been enabled since, and needless flushes do no harm
+		state.writeCache = true
+	}
 	if pc == 2 {
 		// Defaults. That of WCE belongs to the volume's policy; its current value is
 		// the best there is.

@@ -27,8 +27,11 @@ func (c *call) affectsOthers() bool {
 // forOwner returns the command to forward. The owner does not know that the LUN is read-only, so
 // this node sets the WP bit in its mode data.
 func (c *call) forOwner() *Command {
-	const modeSense6, modeSense10 = 0x1A, 0x5A
-	if !c.readOnly || c.op.opcode != modeSense6 && c.op.opcode != modeSense10 {
+	const readCapacity10, modeSense10 = 0x25, 0x5A
+	if c.op.readsCapacity() {
+		return &Command{CDB: c.cdb, Attribute: c.attr, Data: ownerCapacity{c.cmd.Data, c.unit, c.op.opcode != readCapacity10}}
+	}
+	if !c.readOnly || !c.op.sensesMode() {
 		return c.cmd
 	}
 	data := protectedModeData{c.cmd.Data, 2}

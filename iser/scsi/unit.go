@@ -75,6 +75,10 @@ type Options struct {
 	// Elsewhere leads to the node that serves the unit when this one does not. Nil: no other node does.
 	Elsewhere Elsewhere
 
+	// UnconfirmedCapacity, if set, is called when READ CAPACITY is answered here because Elsewhere
+	// has not reached the owner. The capacity may be outdated. It must not wait.
+	UnconfirmedCapacity func(n Nexus, blocks uint64)
+
 	Logger *slog.Logger // nil: slog.Default
 }
 
@@ -172,6 +176,7 @@ type LogicalUnit struct {
 	ejected     bool              // removable medium is out
 	dSense      bool              // D_SENSE of the control mode page
 	swp         bool              // SWP of the control mode page
+	ownerBlocks uint64            // the largest capacity that another node has reported through this one
 }
 
 // NewLogicalUnit returns a unit without nexuses. The error names every fault of opt.
@@ -247,6 +252,8 @@ type call struct {
 	geometry   Geometry
 	pending    pendingWrite
 
+	unconfirmed bool // it runs here because the owner was not reached
+
 	waited     bool // for its turn or for a limit
 	beforeWait *nexusState
 
@@ -307,6 +314,7 @@ func (u *LogicalUnit) dispatch(ctx context.Context, c *call) Result {
 // checks, so that it meets a reservation that was made meanwhile.
 func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool) Result {
 	op := c.op
+	c.unconfirmed = false
 	refused := c.readOnly && op != nil && c.affectsOthers()
 	if op != nil && !refused && c.cmd.Route == AnyNode && !op.ofPath(c.cdb) {
 		if e := u.away(); e != nil {
@@ -358,6 +366,9 @@ func (u *LogicalUnit) run(ctx context.Context, c *call, bad fault, limited bool)
 		return c.fail(faultNoMedium)
 	}
 	c.geometry = u.opt.Medium.Geometry()
+	if c.unconfirmed {
+		c.prepareUnconfirmed()
+	}
 	c.moved = false
 	res := op.run(ctx, c)
 	if c.moved {

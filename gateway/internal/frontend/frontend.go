@@ -40,6 +40,9 @@ type Paths interface {
 	Expelled() bool
 	// Ready returns an error until the targets of a current catalogue are published.
 	Ready() error
+	// AwaitQuorum reports whether the node still learns of changes to the catalogue. It may wait
+	// for a few seconds.
+	AwaitQuorum(context.Context) bool
 }
 
 // SinglePath implements Paths for a standalone node.
@@ -56,6 +59,9 @@ func (SinglePath) Expelled() bool { return false }
 
 // Ready implements Paths.
 func (SinglePath) Ready() error { return nil }
+
+// AwaitQuorum implements Paths.
+func (SinglePath) AwaitQuorum(context.Context) bool { return true }
 
 // Options of a Frontend.
 type Options struct {

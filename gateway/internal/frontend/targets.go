@@ -21,9 +21,10 @@ type target struct {
 var _ iscsi.CredentialSource = (*Frontend)(nil)
 
 // Authorize implements iscsi.Backend.
-func (f *Frontend) Authorize(_ context.Context, initiator, name string) (iscsi.Access, error) {
-	// Initiators take a refusal, a list of targets or a missing LUN as final, so an old catalogue must give none.
-	if !f.Accepting() || f.paths.Ready() != nil {
+func (f *Frontend) Authorize(ctx context.Context, initiator, name string) (iscsi.Access, error) {
+	// Initiators take a refusal, a list of targets, a missing LUN or a disk's size as final, so an old
+	// catalogue must give none.
+	if !f.Accepting() || f.paths.Ready() != nil || !f.paths.AwaitQuorum(ctx) {
 		return iscsi.Access{}, iscsi.ErrUnavailable
 	}
 	f.mu.RLock()

@@ -81,6 +81,8 @@ type Member struct {
 	viewed  meta.State // of the last current View
 	spare   atomic.Pointer[spareOf]
 	starts  startQueue
+
+	capacities unconfirmedCapacities
 }
 
 // Open connects the node to its cluster. Nothing is served before Run.
@@ -113,6 +115,7 @@ func Open(o Options) (*Member, error) {
 	}
 	m.calls.UseSegments(link.SmallSegments) // so that health can be gathered from a node that loses large packets
 	m.starts.ready = make(chan struct{}, 1)
+	m.capacities.init()
 	protocol := replication.Options{RecordUnverified: true}
 	m.replicator = replicator.New(raft, data, replicator.Options{Protocol: protocol, Bulk: bulk, Logger: m.log.WithGroup("replication")})
 	m.replicator.ShareHeaders(headers)
@@ -134,6 +137,7 @@ func (m *Member) Run(ctx context.Context, scheduler *jobs.Scheduler, volumes *vo
 	m.background.Go(func() { m.follow(ctx, server, prepare) })
 	m.watchSessions(server)
 	m.background.Go(func() { m.recordStarts(ctx) })
+	m.background.Go(func() { m.correctCapacities(ctx, server) })
 	m.Raft.WatchNeeds(needs{m})
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -11,7 +12,28 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/scsi"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
+
+const (
+	// loginGrace is for how long after the end of the lease a login waits for the next one. It
+	// outlasts an election.
+	loginGrace = 5 * time.Second
+	leasePoll  = 20 * time.Millisecond
+)
+
+// AwaitQuorum implements frontend.Paths.
+func (m *Member) AwaitQuorum(ctx context.Context) bool {
+	for {
+		left := m.Raft.Lease().Left(time.Now())
+		if left > 0 {
+			return true
+		}
+		if left < -loginGrace || backoff.Sleep(ctx, leasePoll) != nil {
+			return false
+		}
+	}
+}
 
 // PortalGroup returns the tag of this node's portal group. A member waits until it knows its own; false: the node stopped meanwhile.
 func (m *Member) PortalGroup(ctx context.Context) (uint16, bool) {

@@ -191,6 +191,7 @@ func (r *replica) Claim(o *volumelog.Owner) {
 func (r *replica) Paths(o *scsi.Options) {
 	o.PortGroups = func(scsi.Nexus) []scsi.PortGroup { return r.m.portGroups(r.v.ID) }
 	o.Elsewhere = remote{r}
+	o.UnconfirmedCapacity = func(n scsi.Nexus, blocks uint64) { r.m.capacities.add(diskPath{r.v, n}, blocks) }
 }
 
 func (r *replica) Describe(out *api.Volume) {
