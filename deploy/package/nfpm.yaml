@@ -12,14 +12,16 @@ description: |-
   isergate serves block volumes over iSCSI and iSER. Writes go to a crash-safe
   journal on local disks, optionally replicated across a cluster, and are
   uploaded in order to an S3-compatible bucket.
-recommends: [ca-certificates]
 overrides:
   deb:
     depends: [systemd, "${DEB_LIBC}"]
-    suggests: [rdma-core, librdmacm1, ibverbs-providers, qemu-utils, xz-utils]
+    recommends: [ca-certificates, "${RDMA_CORE}", "${DEB_RDMACM}", "${DEB_PROVIDERS}"]
+    suggests: [qemu-utils, xz-utils]
   rpm:
     depends: [systemd, "${RPM_LIBC}"]
-    suggests: [rdma-core, librdmacm, qemu-img, xz]
+    # Here the providers are part of libibverbs, which librdmacm requires.
+    recommends: [ca-certificates, "${RDMA_CORE}", "${RPM_RDMACM}"]
+    suggests: [qemu-img, xz]
 scripts:
   postinstall: package/postinstall
   preremove: package/preremove

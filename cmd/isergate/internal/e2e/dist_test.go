@@ -102,6 +102,8 @@ func TestDist(t *testing.T) {
 		mentions(t, must(t, "rpm", "-qp", "--dump", rpm), strings.Fields(must(t, "sha256sum", program))[0])
 		mentions(t, must(t, "dpkg-deb", "-f", deb, "Depends"), "systemd", "libc6 (>= 2.")
 		mentions(t, must(t, "rpm", "-qpR", rpm), "systemd", "glibc >= 2.")
+		mentions(t, must(t, "dpkg-deb", "-f", deb, "Recommends"), "ca-certificates", "rdma-core", "librdmacm1", "ibverbs-providers")
+		mentions(t, must(t, "rpm", "-qp", "--recommends", rpm), "ca-certificates", "rdma-core", "librdmacm")
 		if needed := must(t, "readelf", "-d", program); strings.Contains(needed, "libibverbs") || strings.Contains(needed, "librdmacm") {
 			t.Errorf("the program does not start without rdma-core:\n%s", needed)
 		}
