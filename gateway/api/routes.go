@@ -47,6 +47,8 @@ func table() []endpoint {
 		route("GET /v1/operations", "listOperations", RoleViewer, "List long-running work", plain(OverviewService.Operations)),
 		route("GET /v1/jobs", "listJobs", RoleViewer, "List the background jobs of all nodes", plain(JobService.Jobs)),
 		route("GET /v1/node/jobs", "listNodeJobs", RoleViewer, "List this node's background jobs", plain(JobService.NodeJobs), betweenNodes),
+		route("GET /v1/hardware?omit", "listHardware", RoleViewer, "Get the CPU time and RDMA adapters of all nodes; omit may be adapters", named(HardwareService.Hardware)),
+		route("GET /v1/node/hardware?omit", "getNodeHardware", RoleViewer, "Get this node's CPU time and RDMA adapters", named(HardwareService.NodeHardware), betweenNodes),
 
 		route("GET /v1/volumes?label&deleted&after&limit", "listVolumes", RoleViewer, "List volumes", bind(listVolumes), current, atRouter, scoped),
 		route("POST /v1/volumes", "createVolume", RoleOperator, "Create a volume", body(Service.CreateVolume), repeatable, propagate,

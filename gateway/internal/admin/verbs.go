@@ -84,6 +84,7 @@ type (
 	reportVerbs   interface {
 		api.ChartService
 		api.CostService
+		api.HardwareService
 		api.HealthService
 		api.JobService
 		api.MeterService

@@ -22,6 +22,7 @@ type Node interface {
 	api.ChartService
 	api.ChunkService
 	api.CostService
+	api.HardwareService
 	api.ImportStepService
 	api.JobService
 	api.KeyService
