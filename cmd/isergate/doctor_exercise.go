@@ -1,11 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +24,11 @@ const exerciseHelp = `
 transport of each node, planned moves, mirrors, and a restore from the bucket. It prints rates and
 the limiting part. A step that cannot run is "not tested"; a stopped gateway is a failure. With --api
 and an admin token it runs from another machine.
+
+The report also qualifies RDMA adapters. It lists those of this machine and of each node, warns if
+their error counters rise, and gives each transport's CPU time per GB of cached reads. Its last line
+says whether iSER was tested on adapters, only in software, or not at all. That does not change the
+exit status. Run it on a host, so that the data crosses the network.
 
 It purges the volume, also after an interruption. If it is killed, the next run on that machine does,
 or any run an hour after its planned end.`
@@ -73,25 +81,63 @@ func (c *cli) exercise(ctx context.Context, file, dataDir string, o exercise.Opt
 
 func printExercise(w io.Writer, r exercise.Report) {
 	printFindings(w, r.Checks)
+	printAdapters(w, r.Adapters)
 	if len(r.Rates) > 0 {
 		fmt.Fprintln(w)
-		row(w, "NODE", "PORTAL", "TRANSPORT", "WRITE MB/s", "TO BUCKET MB/s", "READ MB/s", "4K READ IOPS", "4K SYNC WRITE")
+		row(w, "NODE", "PORTAL", "TRANSPORT", "WRITE MB/s", "TO BUCKET MB/s", "READ MB/s", "4K READ IOPS", "4K SYNC WRITE",
+			"NODE CPU s/GB", "CLIENT CPU s/GB", "VERIFIED")
 	}
 	for _, x := range r.Rates {
 		if x.Forwarded {
 			x.Transport += " (forwarded)"
 		}
 		row(w, x.Node, x.Portal, x.Transport, fmt.Sprintf("%.1f", x.WriteMBps), fmt.Sprintf("%.1f", x.UploadMBps), fmt.Sprintf("%.1f", x.ReadMBps),
-			fmt.Sprintf("%.0f", x.ReadIOPS), brief(time.Duration(x.SyncSeconds*float64(time.Second))))
+			fmt.Sprintf("%.0f", x.ReadIOPS), brief(time.Duration(x.SyncSeconds*float64(time.Second))), cpuCost(x.NodeCPU), cpuCost(x.ClientCPU), size(x.VerifiedBytes))
 	}
 	fmt.Fprintln(w)
+	if r.Version != "" {
+		row(w, "GATEWAY", r.Version)
+	}
 	if r.Limit != nil {
 		row(w, "LIMITING PART", r.Limit.Part+": "+r.Limit.Detail)
 	}
 	row(w, "WRITTEN", fmt.Sprintf("%s of at most %s, in %.0f s", size(r.WrittenBytes), size(r.MaxBytes), r.Seconds))
+	row(w, "VERIFIED", size(r.VerifiedBytes)+" read back and compared")
 	for _, what := range r.Remains {
 		row(w, "REMAINS", what)
 	}
-	row(w, "RESULT", fmt.Sprintf("%s: %d ok, %s, %d failed, %d not tested", r.Result,
-		r.Count(doctor.OK), units.Count(r.Count(doctor.Warning), "warning"), r.Count(doctor.Failed), r.Count(exercise.NotTested)))
+	row(w, "ISER", r.ISER.Detail)
+	row(w, "RESULT", fmt.Sprintf("%s: %d ok, %s, %d failed, %d not tested; %s", r.Result,
+		r.Count(doctor.OK), units.Count(r.Count(doctor.Warning), "warning"), r.Count(doctor.Failed), r.Count(exercise.NotTested), r.ISER.Summary))
+}
+
+func cpuCost(secondsPerGB float64) string {
+	if secondsPerGB == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f", secondsPerGB)
+}
+
+func printAdapters(w io.Writer, adapters []exercise.Adapter) {
+	if len(adapters) == 0 {
+		return
+	}
+	fmt.Fprintln(w)
+	row(w, "MACHINE", "ADAPTER", "MODEL", "FIRMWARE", "DRIVER", "KERNEL", "LINK", "MTU")
+	for _, a := range adapters {
+		name, rate := fmt.Sprintf("%s/%d", a.Device, a.Port), cmp.Or(a.Rate, "up")
+		if !a.Used {
+			name += " (not used)"
+		}
+		if !a.Active {
+			rate = "down"
+		}
+		var mtus []string
+		for _, netdev := range slices.Sorted(maps.Keys(a.MTUs)) {
+			if a.MTUs[netdev] > 0 {
+				mtus = append(mtus, fmt.Sprintf("%d (%s)", a.MTUs[netdev], netdev))
+			}
+		}
+		row(w, a.Machine, name, cmp.Or(a.Model, "-"), cmp.Or(a.Firmware, "-"), cmp.Or(a.Driver, "-"), a.Kernel, a.Link+", "+rate, cmp.Or(strings.Join(mtus, ", "), "-"))
+	}
 }

@@ -127,6 +127,14 @@ func exerciseOnS3(t *testing.T, kind s3test.Kind, nodes int) {
 		strings.Contains(fmt.Sprint(e.Report), server.SecretKey) {
 		t.Errorf("%+v", e.Report)
 	}
+	for _, r := range e.Rates {
+		if r.NodeCPU <= 0 || r.ClientCPU <= 0 || r.VerifiedBytes <= 0 || r.VerifiedBytes >= e.VerifiedBytes {
+			t.Errorf("of %d verified bytes: %+v", e.VerifiedBytes, r)
+		}
+	}
+	if e.ISER.Tested != exercise.ISERSoftware || !strings.Contains(e.ISER.Detail, "no portal is on an RDMA adapter") {
+		t.Errorf("%+v", e.ISER)
+	}
 	g.holdsOnly(0)
 }
 

@@ -7,6 +7,7 @@ import (
 	"hash/maphash"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -14,11 +15,13 @@ import (
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/iser/initiator/oracle"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 const (
-	block = oracle.BlockSize
-	depth = 16
+	block    = oracle.BlockSize
+	depth    = 16 // commands in flight while rates are measured
+	mixDepth = 32 // and during mixed I/O
 )
 
 var errBudget = errors.New("the limit of written bytes is too low for so many portals: raise --max-written")
@@ -29,8 +32,9 @@ type disk struct {
 	half, limit int64 // bytes
 	history     *oracle.History
 	seed        maphash.Seed
+	verified    atomic.Int64 // bytes of written data that reads have returned intact
 
-	mu      sync.Mutex        // guards the rest
+	mu      sync.RWMutex      // guards the rest
 	sums    map[uint64]uint64 // of each written block
 	sent    int64             // bytes
 	pending int               // writes that have not been acknowledged
@@ -75,14 +79,19 @@ func (d *disk) endWrite(first uint64, p []byte) {
 }
 
 func (d *disk) check(first uint64, p []byte) error {
+	d.mu.RLock()
+	defer d.mu.RUnlock()
+	var verified int64
 	for b := first; len(p) > 0; b, p = b+1, p[block:] {
-		d.mu.Lock()
 		want, written := d.sums[b]
-		d.mu.Unlock()
 		if written && maphash.Bytes(d.seed, p[:block]) != want || !written && [block]byte(p) != [block]byte{} {
 			return fmt.Errorf("the block at byte %d differs from what was written", b*block)
 		}
+		if written {
+			verified += block
+		}
 	}
+	d.verified.Add(verified)
 	return nil
 }
 
@@ -93,6 +102,7 @@ type unit struct {
 
 	mu      sync.Mutex
 	slowest time.Duration // of all commands; guarded by mu
+	buffers [][]byte      // from the session's memory; guarded by mu
 }
 
 // command runs f, and like a host repeats it while the volume changes its owner.
@@ -136,13 +146,35 @@ func (u *unit) Write(ctx context.Context, lba uint64, p []byte, fua bool) error 
 
 func (u *unit) Flush(ctx context.Context) error { return u.command(ctx, u.LUN.Flush) }
 
-func (u *unit) close() { _ = u.Session().Close() }
+// buffer returns memory that an adapter can use without a copy. It is valid until close.
+func (u *unit) buffer(bytes int) ([]byte, error) {
+	b, err := u.Session().Alloc(bytes)
+	if errors.As(err, new(*verbs.MemlockError)) {
+		return nil, notTested(err.Error())
+	} else if err != nil {
+		return nil, err
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.buffers = append(u.buffers, b)
+	return b, nil
+}
+
+func (u *unit) close() {
+	_ = u.Session().Close()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, b := range u.buffers {
+		u.Session().Free(b)
+	}
+	u.buffers = nil
+}
 
 // measure runs the benchmark, and fails if any command does.
 func (u *unit) measure(ctx context.Context, o bench.Options) (*bench.Result, error) {
 	o.Seed, o.Force, o.Grace, o.Count = rand.Uint64(), true, 2*commandTimeout, max(1, o.Count)
 	o.Open = func(context.Context) (*bench.Opened, error) {
-		return &bench.Opened{Unit: u, BlockSize: u.BlockSize, Blocks: u.Blocks, Close: func() {}}, nil
+		return &bench.Opened{Unit: u, BlockSize: u.BlockSize, Blocks: u.Blocks, Buffer: u.buffer, Close: func() {}}, nil
 	}
 	result, err := bench.Run(ctx, o)
 	if err != nil {

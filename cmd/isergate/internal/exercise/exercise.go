@@ -44,12 +44,15 @@ type run struct {
 	attachment api.Attachment
 	disk       *disk
 	working    *path // the last one that passed
+
+	attempts []attempt
+	routes   map[string]port // the adapter of this machine that reaches each portal
 }
 
 // Run exercises the site of a node. It cleans up even after ctx has ended.
 func Run(ctx context.Context, node *api.Client, o Options) Report {
-	r := &run{Options: o, node: node}
-	r.report = Report{Started: time.Now(), MaxBytes: o.MaxBytes, Checks: slices.Clone(o.Machine), Rates: []Rate{}, Remains: []string{}}
+	r := &run{Options: o, node: node, routes: map[string]port{}}
+	r.report = Report{Started: time.Now(), MaxBytes: o.MaxBytes, Checks: slices.Clone(o.Machine), Rates: []Rate{}, Adapters: []Adapter{}, Remains: []string{}}
 	ctx, cancel := context.WithTimeout(ctx, o.Duration+overtime)
 	defer cancel()
 	if r.step(ctx, "access", "start the gateway, and use its socket or a token of role admin", r.checkAccess) {
@@ -69,7 +72,13 @@ func (r *run) useScratchVolume(ctx context.Context) {
 	r.report.Volume = r.scratch.name()
 	defer r.step(context.WithoutCancel(ctx), "cleanup", cleanupRemedy, func(ctx context.Context) (string, error) { return r.remove(ctx, r.scratch) })
 
-	if !r.step(ctx, "scratch volume", seeStatus, r.create) || !r.testNodes(ctx) {
+	if !r.step(ctx, "scratch volume", seeStatus, r.create) {
+		return
+	}
+	before := r.survey(ctx)
+	restorable := r.testNodes(ctx)
+	r.reportAdapters(before, r.survey(ctx))
+	if !restorable {
 		return
 	}
 	for _, m := range r.volume.Mirrors {

@@ -39,6 +39,9 @@ func TestDiskChecksReadsAndBoundsWrites(t *testing.T) {
 	if d.check(3, data) != nil || d.check(4, zeros) != nil || d.check(3, zeros) == nil || d.check(4, data) == nil {
 		t.Error("a read is misjudged")
 	}
+	if got := d.verified.Load(); got != block {
+		t.Errorf("%d bytes count as verified, but only one written block was read intact", got)
+	}
 }
 
 func TestLimitingPart(t *testing.T) {

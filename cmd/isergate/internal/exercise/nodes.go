@@ -61,7 +61,11 @@ func (r *run) testNodes(ctx context.Context) bool {
 				if !sound() {
 					return "", notTested(endedEarly)
 				}
-				if detail, last = r.testPath(ctx, n, p, each); last != nil {
+				detail, last = r.testPath(ctx, n, p, each)
+				if ctx.Err() == nil {
+					r.attempts = append(r.attempts, attempt{node: n.ID, path: p, local: isLocal(p.address), err: last})
+				}
+				if last != nil {
 					return "", fmt.Errorf("%s: %w", p.address, last)
 				}
 				r.working = &p
@@ -98,16 +102,17 @@ func (r *run) servingNodes() (nodes []api.NodeOverview) {
 // Spreading them keeps the load on the site low.
 func (r *run) testPath(ctx context.Context, n api.NodeOverview, p path, s share) (string, error) {
 	until, limit := time.Now().Add(s.time), r.disk.written()+s.bytes
+	verified := r.disk.verified.Load()
+	largest := max(1, min(256, s.bytes/32/block)) // blocks of one command
+	rate, err := r.measureRates(ctx, n, p, s, largest*block)
+	if err != nil {
+		return "", err
+	}
 	u, err := r.login(ctx, p)
 	if err != nil {
 		return "", err
 	}
 	defer u.close()
-	largest := max(1, min(256, s.bytes/32/block)) // blocks of one command
-	rate, err := r.measureRates(ctx, u, s, largest*block)
-	if err != nil {
-		return "", err
-	}
 	rate.Node, rate.Portal, rate.Transport = cmp.Or(n.Name, n.ID), p.address, p.transport
 	if rate.Forwarded = cmp.Or(r.volume.Owner, n.ID) != n.ID; n.Status != nil && !rate.Forwarded {
 		rate.uploadCap = float64(n.Status.Destage.BytesPerSecond) / 1e6
@@ -116,7 +121,7 @@ func (r *run) testPath(ctx context.Context, n api.NodeOverview, p path, s share)
 	for left := max(2, min(32, int64(s.time/time.Second))); left > 0; left-- {
 		blocks := []int64{largest, min(4, largest)}[left%2]
 		start, length := time.Now(), max(time.Until(until)/time.Duration(left), 100*time.Millisecond)
-		done, err := u.mix(ctx, oracle.Options{Workers: depth, MaxBlocks: int(blocks), Duration: length, Operations: uint64(max(0, limit-r.disk.written()) / left / blocks / block)})
+		done, err := u.mix(ctx, oracle.Options{Workers: mixDepth, MaxBlocks: int(blocks), Duration: length, Operations: uint64(max(0, limit-r.disk.written()) / left / blocks / block)})
 		if err == nil {
 			err = backoff.Sleep(ctx, min(length-time.Since(start), time.Until(until)))
 		}
@@ -128,13 +133,19 @@ func (r *run) testPath(ctx context.Context, n api.NodeOverview, p path, s share)
 	if _, err := u.compare(ctx); err != nil {
 		return "", err
 	}
+	rate.VerifiedBytes = r.disk.verified.Load() - verified
 	r.report.Rates = append(r.report.Rates, rate)
-	return fmt.Sprintf("%s and the whole volume verified", units.Count(commands, "random command")), nil
+	return fmt.Sprintf("%s of up to %s and the whole volume verified", units.Count(commands, "random command"), units.Size(largest*block).Human()), nil
 }
 
 // measureRates uses a little over half of the share's bytes. It bounds reads too, because the
 // bucket may have to serve them.
-func (r *run) measureRates(ctx context.Context, u *unit, s share, size int64) (rate Rate, err error) {
+func (r *run) measureRates(ctx context.Context, n api.NodeOverview, p path, s share, size int64) (rate Rate, err error) {
+	u, err := r.open(ctx, p, true)
+	if err != nil {
+		return rate, err
+	}
+	defer u.close()
 	if err := r.upload(ctx); err != nil {
 		return rate, err
 	}
@@ -152,9 +163,27 @@ func (r *run) measureRates(ctx context.Context, u *unit, s share, size int64) (r
 	rate.UploadMBps = float64(write.Bytes) / 1e6 / (write.Elapsed + time.Since(acknowledged)).Seconds()
 
 	cached := uint64(min(rate.SampleBytes, 16*size))
-	var results [3]*bench.Result
+	// Cached reads show the transport's cost in CPU time, because they need no journal or bucket.
+	// A first pass fills the caches and buffers, which the first transport would otherwise pay for.
+	reads := bench.Options{Pattern: bench.Read, BlockSize: int(size), Depth: depth, Count: cached / uint64(size), Size: cached}
+	if _, err := u.measure(ctx, reads); err != nil {
+		return rate, err
+	}
+	reads.Count, reads.Duration = uint64(2*s.bytes/size), length
+	start := r.cpuOf(ctx, n)
+	read, err := u.measure(ctx, reads)
+	if err != nil {
+		return rate, err
+	}
+	end := r.cpuOf(ctx, n)
+	gigabytes := float64(read.Bytes) / 1e9
+	rate.ReadMBps, rate.ClientCPU = read.MBps, read.CPU.Seconds()/gigabytes
+	if start > 0 && end > start {
+		rate.NodeCPU = (end - start) / gigabytes
+	}
+
+	var results [2]*bench.Result
 	for i, o := range []bench.Options{
-		{Pattern: bench.Read, BlockSize: int(size), Depth: depth, Count: uint64(2 * s.bytes / size)},
 		{Pattern: bench.RandRead, Depth: depth, Count: uint64(s.bytes / 8 / block)},
 		{Pattern: bench.RandWrite, Depth: 1, FUA: true, Count: uint64(min(1000, s.bytes/64/block))},
 	} {
@@ -163,8 +192,21 @@ func (r *run) measureRates(ctx context.Context, u *unit, s share, size int64) (r
 			return rate, err
 		}
 	}
-	rate.ReadMBps, rate.ReadIOPS, rate.SyncSeconds = results[0].MBps, results[1].IOPS, results[2].Latency.P50.Seconds()
+	rate.ReadIOPS, rate.SyncSeconds = results[0].IOPS, results[1].Latency.P50.Seconds()
 	return rate, nil
+}
+
+// cpuOf returns the CPU seconds that a node has used, or 0 if it does not report them.
+func (r *run) cpuOf(ctx context.Context, n api.NodeOverview) float64 {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	all, _ := r.node.Hardware(ctx, api.OmitAdapters)
+	for _, h := range all.Items {
+		if h.Node == n.ID {
+			return h.CPUSeconds
+		}
+	}
+	return 0
 }
 
 // upload waits until all writes are in the bucket.

@@ -56,12 +56,17 @@ func pathsOf(n api.NodeOverview, offered []api.Path) (paths []path, others []api
 	return paths, others
 }
 
-// login opens the scratch volume over exactly that path, whichever node owns it.
-func (r *run) login(ctx context.Context, p path) (*unit, error) {
+// login opens the scratch volume over exactly that path, whichever node owns it. Over iSER, each
+// command has a memory key of its own, as with a kernel's initiator.
+func (r *run) login(ctx context.Context, p path) (*unit, error) { return r.open(ctx, p, false) }
+
+// open is login with a choice of keys. A new key costs a program a system call, which a kernel's
+// initiator does not pay, so rates are measured with registerOnce.
+func (r *run) open(ctx context.Context, p path, registerOnce bool) (*unit, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	a := r.attachment
-	o := initiator.Options{Portal: p.address, InitiatorName: a.Host, TargetName: a.Target, QueueDepth: depth, PingTimeout: commandTimeout}
+	o := initiator.Options{Portal: p.address, InitiatorName: a.Host, TargetName: a.Target, QueueDepth: mixDepth, PingTimeout: commandTimeout}
 	if c := a.CHAP; c != nil {
 		o.CHAP = &initiator.CHAP{User: c.User, Secret: c.Secret, TargetUser: c.MutualUser, TargetSecret: c.MutualSecret}
 	}
@@ -71,10 +76,15 @@ func (r *run) login(ctx context.Context, p path) (*unit, error) {
 			return nil, err
 		}
 	case overVerbs:
-		if _, _, err := verbs.Route(ctx, p.address); err != nil {
+		_, link, err := verbs.Route(ctx, p.address)
+		if err != nil {
 			return nil, notTested("this program cannot reach the portal through an adapter: " + err.Error())
 		}
+		r.routes[p.address] = port{link.Device, link.Port}
 		o.ISER = &initiator.ISER{Verbs: true}
+	}
+	if o.ISER != nil {
+		o.ISER.RegisterOnce = registerOnce
 	}
 	session, err := initiator.Dial(ctx, o)
 	if errors.As(err, new(*verbs.MemlockError)) {

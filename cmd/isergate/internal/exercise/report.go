@@ -51,6 +51,10 @@ type Report struct {
 	RestoreMBps  float64          `json:"restore_mb_per_s,omitempty"`
 	Limit        *Limit           `json:"limit,omitempty"`
 	Remains      []string         `json:"remains"` // what the cleanup cannot remove
+
+	VerifiedBytes int64     `json:"verified_bytes"` // of written data that was read back and compared
+	Adapters      []Adapter `json:"adapters"`
+	ISER          ISER      `json:"iser"`
 }
 
 // Rate is what was measured over one transport of one portal.
@@ -65,6 +69,12 @@ type Rate struct {
 	ReadMBps    float64 `json:"read_mb_per_s"`
 	ReadIOPS    float64 `json:"read_iops"`    // random, 4 KiB
 	SyncSeconds float64 `json:"sync_seconds"` // the median of single 4 KiB writes with FUA
+
+	VerifiedBytes int64 `json:"verified_bytes"`
+	// The CPU seconds per GB of the reads behind ReadMBps: of the portal's gateway, if it reports
+	// them, and of this program.
+	NodeCPU   float64 `json:"node_cpu_seconds_per_gb,omitempty"`
+	ClientCPU float64 `json:"client_cpu_seconds_per_gb"`
 
 	uploadCap float64 // the node's destage.rate in MB/s, or 0
 }
@@ -112,6 +122,15 @@ func (r Report) Count(result doctor.Result) (n int) {
 	return n
 }
 
+func (r *run) redact(text string) string {
+	for _, secret := range r.Secrets {
+		if secret != "" {
+			text = strings.ReplaceAll(text, secret, "[redacted]")
+		}
+	}
+	return text
+}
+
 // finish completes the report.
 func (r *run) finish(ctx context.Context) {
 	out := &r.report
@@ -128,15 +147,15 @@ func (r *run) finish(ctx context.Context) {
 		if f.Result == doctor.Skipped {
 			f.Result = NotTested
 		}
-		f.Detail = api.ReadableURLs(f.Detail)
-		for _, secret := range r.Secrets {
-			if secret != "" {
-				f.Detail = strings.ReplaceAll(f.Detail, secret, "[redacted]")
-			}
-		}
+		f.Detail = r.redact(api.ReadableURLs(f.Detail))
 	}
+	for i, what := range out.Remains {
+		out.Remains[i] = r.redact(what)
+	}
+	out.ISER = r.judgeISER()
+	out.ISER.Detail = r.redact(out.ISER.Detail)
 	if r.disk != nil {
-		out.WrittenBytes = r.disk.written()
+		out.WrittenBytes, out.VerifiedBytes = r.disk.written(), r.disk.verified.Load()
 	}
 	out.Seconds, out.Started, out.Limit = time.Since(out.Started).Seconds(), out.Started.UTC(), limitOf(out.Rates)
 	switch {
