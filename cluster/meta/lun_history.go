@@ -19,7 +19,8 @@ func (a LUNAddress) Compare(b LUNAddress) int {
 }
 
 // LUNHistory says which disk each initiator expects at a LUN that was unmapped. A disk is named by
-// the UUID from which its NAA is derived.
+// the UUID from which its NAA is derived. From generation 1 on, attachments name a hash of that UUID
+// and the generation instead.
 type LUNHistory struct {
 	Revised
 	LUNAddress
@@ -29,6 +30,11 @@ type LUNHistory struct {
 	Original uuid.UUID `json:"original,omitzero"`
 	// Attachments are in the order in which they were recorded.
 	Attachments []Attachment `json:"attachments,omitempty"`
+	// Last is the disk that was last unmapped here. It needs format level 8.
+	Last uuid.UUID `json:"last,omitzero"`
+	// Generation counts the times that initiators' caches of this LUN became invalid, although its
+	// disk may have stayed the same. It needs format level 8.
+	Generation uint64 `json:"generation,omitempty"`
 }
 
 func (h *LUNHistory) key() LUNAddress          { return h.LUNAddress }

@@ -20,8 +20,9 @@ func (c *cli) volumeAttach() *cobra.Command {
 "isergate host add", or an initiator name. Each host gets a target of its own, where it sees only its disks.
 Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.
 
-A shared disk gets the LUN that it has at its other hosts, unless this host has used that number before.
-With --lun such a number is allowed: first remove the host's old device at that number.`,
+If HOST is a name from "isergate host add", a disk that it had before gets its LUN back, if that is free.
+Otherwise a shared disk gets the LUN that it has at its other hosts, unless this host has used that number
+before. With --lun such a number is allowed. The host's old device at a reused number is refused.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			r.LUN = lun()
 			a, err := node.AttachVolume(ctx, args[0], args[1], r)
@@ -40,7 +41,7 @@ With --lun such a number is allowed: first remove the host's old device at that 
 	cmd.Flags().BoolVar(&r.Exclusive, "exclusive", false, "fail if the volume has another LUN, and allow none until the detach")
 	cmd.Flags().BoolVar(&r.ReadOnly, "read-only", false, "refuse the host's writes")
 	lun = lunFlag(cmd)
-	cmd.Flags().Lookup("lun").Usage = "logical unit number (default: that at the disk's other hosts, or an unused one)"
+	cmd.Flags().Lookup("lun").Usage = "logical unit number (default: the disk's former one, that at its other hosts, or an unused one)"
 	return cmd
 }
 

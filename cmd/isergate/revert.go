@@ -55,6 +55,8 @@ func printReverted(w io.Writer, r api.Reverted, snapshot string) {
 	if r.Undo != "" {
 		fmt.Fprintf(w, "To undo the revert:  isergate volume revert %s@%s\nTo free that space:  isergate snapshot delete %[1]s@%[2]s\n", name, r.Undo)
 	}
+	fmt.Fprintln(w, "A host that still has the disk mounted must unmount it, and a guest that still runs must be shut down.\n"+
+		"The gateway cannot always keep their old cache from the disk.")
 	if hosts := namedHosts(r.Volume); hosts != nil {
 		fmt.Fprintf(w, "To use the disk again, run this and then mount it:\n%s", connectCommands(hosts...))
 	}

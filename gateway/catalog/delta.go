@@ -115,7 +115,7 @@ func patch[T any](was []T, e edits, item func(position int) T) []T {
 // that differ or have a LUN of a volume whose entry does. Added and removed ones are included.
 func (s *State) Changed(was *State) (volumes []uuid.UUID, targets []string) {
 	d := diff(was, s)
-	return d.volumeIDs(), d.targetNames()
+	return d.volumeIDs(), s.addRenewedTargets(d.targetNames(), was)
 }
 
 func (d *delta) volumeIDs() (ids []uuid.UUID) {

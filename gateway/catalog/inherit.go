@@ -1,6 +1,10 @@
 package catalog
 
-import "github.com/google/uuid"
+import (
+	"cmp"
+
+	"github.com/google/uuid"
+)
 
 // InheritLUNHistory adds another site's history of a LUN that is not mapped here. If the two sites began
 // with different disks, an initiator without an attachment has to identify the disk again.
@@ -12,6 +16,7 @@ func (s *State) InheritLUNHistory(from *LUNHistory) {
 	if h.Sequence = max(h.Sequence, from.Sequence); h.Original != from.Original {
 		h.Original = uuid.Nil
 	}
+	h.Last, h.Generation = cmp.Or(from.Last, h.Last), max(h.Generation, from.Generation)
 	for _, a := range from.Attachments {
 		s.Attach(from.LUNAddress, uuid.Nil, a)
 	}

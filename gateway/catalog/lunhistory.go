@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"slices"
 
@@ -27,27 +28,40 @@ type (
 // KeepsLUNHistories reports whether the format level allows them.
 func (s *State) KeepsLUNHistories() bool { return s.Level >= meta.LevelFormat4 }
 
-// DiskAt returns the identity of the disk at a LUN, or zero if none is mapped there.
+// DiskAt returns the disk that an initiator must expect at a LUN, or zero if none is mapped there.
+// Each generation of the LUN counts as another disk.
 func (s *State) DiskAt(at LUNAddress) uuid.UUID {
+	disk, generation := s.identityAt(at), s.LUNGeneration(at)
+	if disk == uuid.Nil || generation == 0 {
+		return disk
+	}
+	return uuid.NewSHA1(disk, binary.BigEndian.AppendUint64(nil, generation))
+}
+
+// identityAt returns the identity of the disk at a LUN, or zero if none is mapped there.
+func (s *State) identityAt(at LUNAddress) uuid.UUID {
 	t := s.Target(at.Target)
 	if t == nil || t.LUN(at.Number) == nil {
 		return uuid.Nil
 	}
-	unit := t.LUN(at.Number).Unit()
+	return s.identityOf(t.LUN(at.Number).Unit())
+}
+
+func (s *State) identityOf(unit uuid.UUID) uuid.UUID {
 	if v := s.VolumeByID(unit); v != nil {
 		return cmp.Or(v.Identity, unit)
 	}
 	return unit
 }
 
-// disks returns the disk at each LUN of the named targets.
+// disks returns the identity of the disk at each LUN of the named targets.
 func (s *State) disks(targets ...string) map[LUNAddress]uuid.UUID {
 	disks := map[LUNAddress]uuid.UUID{}
 	for _, name := range targets {
 		if t := s.Target(name); t != nil {
 			for _, l := range t.LUNs {
 				at := LUNAddress{Target: name, Number: l.Number}
-				disks[at] = s.DiskAt(at)
+				disks[at] = s.identityAt(at)
 			}
 		}
 	}
@@ -93,9 +107,13 @@ func (s *State) trackLUNs(before map[LUNAddress]uuid.UUID) {
 		sequence = max(sequence, h.Sequence)
 	}
 	for at, was := range before {
-		if s.DiskAt(at) != was {
-			s.editHistory(at, was).Sequence = sequence + 1
+		if s.identityAt(at) != was {
+			h := s.editHistory(at, was)
+			h.Sequence, h.Last = sequence+1, was
 		}
+	}
+	if !s.keepsLUNGenerations() {
+		s.dropLUNGenerations()
 	}
 	s.LUNHistories = slices.DeleteFunc(s.LUNHistories, func(h *LUNHistory) bool { // everyone expects the disk that is there
 		disk := s.DiskAt(h.LUNAddress)

@@ -27,7 +27,11 @@ func inquiry(ctx context.Context, c *call) Result {
 		if c.cdb[2] != 0 {
 			return c.fail(invalidCDB(2, -1))
 		}
-		return c.reply(ctx, c.unit.standardInquiry(c.nexus), alloc)
+		data := c.unit.standardInquiry(c.nexus)
+		if c.revision != "" {
+			putText(data[32:36], c.revision)
+		}
+		return c.reply(ctx, data, alloc)
 	}
 	page, ok := c.unit.vitalProductData(c.cdb[2], c.nexus)
 	if !ok {

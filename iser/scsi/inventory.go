@@ -48,11 +48,13 @@ type LUN struct {
 	ReadOnly bool
 	// Tracker, if set, shuts out initiators that expect another disk at this number.
 	Tracker AttachTracker
+	// Revision, if set, replaces the unit's product revision in the standard INQUIRY data.
+	Revision string
 }
 
 func (l LUN) admit(n Nexus, cmd *Command, inv *Inventory) *call {
 	c := l.Unit.admit(n, cmd, inv)
-	c.readOnly = l.ReadOnly
+	c.readOnly, c.revision = l.ReadOnly, l.Revision
 	return c
 }
 

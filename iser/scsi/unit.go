@@ -218,7 +218,7 @@ func (u *LogicalUnit) Admit(n Nexus, cmd *Command) { u.admit(n, cmd, nil) }
 func (u *LogicalUnit) admit(n Nexus, cmd *Command, inv *Inventory) *call {
 	c := u.calls.Get().(*call)
 	c.task = task{nexus: n, cmd: cmd, attr: cmd.Attribute}
-	c.unit, c.cmd, c.inv, c.readOnly = u, cmd, inv, false
+	c.unit, c.cmd, c.inv, c.readOnly, c.revision = u, cmd, inv, false, ""
 	u.tasks.add(&c.task)
 	cmd.call = c
 	return c
@@ -242,6 +242,8 @@ type call struct {
 	inv  *Inventory // that the command came through, or nil
 	op   *operation
 	cdb  []byte
+
+	revision string // of the LUN, or empty
 
 	descriptor bool // sense data format
 	readOnly   bool // the LUN is

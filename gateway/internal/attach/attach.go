@@ -1,5 +1,5 @@
 // Package attach tracks which disk each initiator port expects at a LUN, so that a reused LUN number
-// does not lead its commands to another volume.
+// does not lead its commands to another volume, or to other content of the same one.
 //
 // The catalogue has a history for each LUN that was unmapped: the original disk, and the ports that
 // have identified a later one. Every other port is taken to expect the original, which covers those
@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strconv"
 	"sync"
 	"time"
 
@@ -84,6 +85,17 @@ func (t *Tracker) LUN(target string, number uint16) scsi.AttachTracker {
 	defer t.mu.Unlock()
 	at := catalog.LUNAddress{Target: target, Number: number}
 	return mapping{t, at, t.published.DiskAt(at)}
+}
+
+// Revision returns the product revision of a LUN as of the last Reconcile. It begins at 1, and follows
+// the LUN's generation. Linux keeps the value that it read when it created a device, so a host can
+// tell that the device is outdated.
+func (t *Tracker) Revision(target string, number uint16) string {
+	const highest = 9999 // the field has four characters
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	generation := t.published.LUNGeneration(catalog.LUNAddress{Target: target, Number: number})
+	return strconv.FormatUint(generation%highest+1, 10)
 }
 
 // Schedule adds the job that saves what a change of the LUN map has made worth saving, and what a
@@ -285,6 +297,6 @@ func (m mapping) Refused(n scsi.Nexus) {
 		volume = target.LUN(m.at.Number).Volume
 	}
 	t.emit("warning", "stale_lun_refused", volume, fmt.Sprintf(
-		"initiator %s is refused at LUN %d of %s because it may expect the disk that had this number before: "+
-			"on that host, remove the old device and scan again, or log out and in", n.InitiatorName, m.at.Number, m.at.Target))
+		"initiator %s is refused at LUN %d of %s because it may expect the disk or the content that this number had before: "+
+			"on that host, unmount the disk, and then remove the old device and scan again, or log out and in", n.InitiatorName, m.at.Number, m.at.Target))
 }

@@ -138,7 +138,10 @@ func (f *Frontend) remapLocked(t *target, want []catalog.LUN, unitOf func(uuid.U
 	units := map[uint16]scsi.LUN{}
 	for _, lun := range want {
 		if unit := unitOf(lun.Unit()); unit != nil {
-			units[lun.Number] = scsi.LUN{Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly, Tracker: f.attached.LUN(t.entry.Name, lun.Number)}
+			units[lun.Number] = scsi.LUN{
+				Number: lun.Number, Unit: unit, ReadOnly: lun.ReadOnly,
+				Tracker: f.attached.LUN(t.entry.Name, lun.Number), Revision: f.attached.Revision(t.entry.Name, lun.Number),
+			}
 		}
 	}
 	for _, lun := range t.inventory.LUNs() {

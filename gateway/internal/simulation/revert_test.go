@@ -33,6 +33,7 @@ func (t simTurn) revertVolume() {
 	snapshot, at, content := t.pastState()
 	r := api.RevertVolume{Snapshot: snapshot, At: at, IgnoreOffline: host == nil && t.chance(0.7)}
 	done, err := t.api.RevertVolume(t.ctx, t.c.id, r)
+	defer t.retireSessions(err == nil)
 	if t.did(err, r, done.Undo, done.Unchanged); WasRefused(err) {
 		return
 	}
@@ -43,6 +44,27 @@ func (t simTurn) revertVolume() {
 	t.c.change(err == nil, func(modelImage) modelImages { return content })
 	if err == nil && !done.Unchanged && t.chance(0.3) {
 		t.repeatRevert(r, done)
+	}
+}
+
+// retireSessions forgets the hosts that had the volume before a revert, which refuses them even if it
+// is interrupted. After a complete one, it checks that with one of them.
+func (t simTurn) retireSessions(reverted bool) {
+	isOld := func(x *modelSession) bool { return x.site == t.site && x.volume == t.c.modelVolume }
+	mapped := Those(t.sessions, func(x *modelSession) bool { return isOld(x) && x.presented() == t.c.id })
+	t.sessions = Those(t.sessions, func(x *modelSession) bool { return !isOld(x) })
+	if !reverted || len(mapped) == 0 || t.site.state.Level < meta.LevelFormat8 {
+		return
+	}
+	x := mapped[0]
+	err := x.session.Reconnect(t.portalNode(t.site))
+	if err != nil {
+		return
+	}
+	defer x.session.Close()
+	t.counts["check: a revert refuses earlier devices"]++
+	if ErrorOf(x.disk.Read(0, ModelBlock)) == nil {
+		t.failf("%s reads %s through its device from before the revert", x.name, t.c)
 	}
 }
 

@@ -29,10 +29,10 @@ type Reverted struct {
 }
 
 // Revert takes a snapshot of the volume, and then replaces its content with that of another. It calls
-// checkIdle once no command can reach the volume, and stops if that fails.
-func (v *Volume) Revert(ctx context.Context, to cache.Snapshot, checkIdle func(context.Context) error) (out Reverted, _ error) {
+// shutOut once no command can reach the volume, and stops if that fails.
+func (v *Volume) Revert(ctx context.Context, to cache.Snapshot, shutOut func(context.Context) error) (out Reverted, _ error) {
 	err := v.whileMarked(ctx, v.markRevert, func(ctx context.Context, engine *cache.Volume) (err error) {
-		if err = checkIdle(ctx); err == nil {
+		if err = shutOut(ctx); err == nil {
 			out, err = v.replaceContent(ctx, engine, to)
 		}
 		return err
@@ -41,9 +41,9 @@ func (v *Volume) Revert(ctx context.Context, to cache.Snapshot, checkIdle func(c
 }
 
 // RevertToPast is Revert for a state of the volume's history.
-func (v *Volume) RevertToPast(ctx context.Context, to volumelog.PastState, checkIdle func(context.Context) error) (out Reverted, _ error) {
+func (v *Volume) RevertToPast(ctx context.Context, to volumelog.PastState, shutOut func(context.Context) error) (out Reverted, _ error) {
 	err := v.withPast(ctx, to, func(s cache.Snapshot) (err error) {
-		out, err = v.Revert(ctx, s, checkIdle)
+		out, err = v.Revert(ctx, s, shutOut)
 		return err
 	})
 	return out, err

@@ -34,6 +34,7 @@ func (a *Service) update(change func(*catalog.State) error) error {
 
 // AttachVolume implements api.AttachService.
 func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.AttachVolume) (out api.Attachment, err error) {
+	place := placement{number: r.LUN, former: catalog.CheckHostName(host) == nil}
 	if host, err = a.findInitiator(ctx, host); err != nil {
 		return out, err
 	}
@@ -55,7 +56,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 			return err
 		}
 		var t *catalog.Target
-		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, r.LUN, sessions); err != nil {
+		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, place, sessions); err != nil {
 			return err
 		}
 		missing := t.ACL(host) == nil
@@ -134,9 +135,8 @@ func (a *Service) lunToAttach(ctx context.Context, disk string, r api.AttachVolu
 }
 
 // attach returns the host's target that has the LUN, and reports whether it had to add the LUN.
-// number is the caller's choice, or nil. sessions counts those of each target, or is nil if they are
-// unknown.
-func attach(s *catalog.State, site, scope, host string, want catalog.LUN, number *int, sessions map[string]int) (_ *catalog.Target, added bool, _ error) {
+// sessions counts those of each target, or is nil if they are unknown.
+func attach(s *catalog.State, site, scope, host string, want catalog.LUN, place placement, sessions map[string]int) (_ *catalog.Target, added bool, _ error) {
 	if err := rules.Require(s, rules.Attachments); err != nil {
 		return nil, false, err
 	}
@@ -147,7 +147,7 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN, number
 			continue
 		}
 		if has := rules.ExistingLUN(s, t.Name, want.Unit(), nil); has != nil {
-			return t, false, checkSameAttachment(s, t, *has, want, number, scope)
+			return t, false, checkSameAttachment(s, t, *has, want, place.number, scope)
 		}
 		if t.Scope == scope && len(t.LUNs) < catalog.DisksPerHostTarget {
 			roomy = append(roomy, t)
@@ -163,18 +163,38 @@ func attach(s *catalog.State, site, scope, host string, want catalog.LUN, number
 		roomy = append(roomy, s.Target(t.Name))
 	}
 	slices.SortFunc(roomy, func(x, y *catalog.Target) int { return strings.Compare(x.Name, y.Name) })
-	room, chosen := placeLUN(s, roomy, want.Unit(), number)
+	room, chosen := placeLUN(s, roomy, want.Unit(), place)
+	if place.number != nil || place.former { // the host may still have this disk mounted at that number
+		s.RenewLUN(catalog.LUNAddress{Target: room.Name, Number: uint16(chosen)})
+	}
 	_, err := rules.MapLUN(s, room.Name, want, &chosen)
 	return room, true, err
 }
 
+// placement is what a request says about a disk's number.
+type placement struct {
+	number *int // the caller's choice, or nil
+	// former prefers the number that the disk had at this host, which guests' definitions contain. It
+	// is set for a host that is given by its name. Drivers give initiator names, and need a fresh number,
+	// because they would take a leftover device with the right number and WWID for the disk.
+	former bool
+}
+
 // placeLUN chooses one of a host's targets and a number for a disk. Clustered hosts such as ESXi
-// need equal numbers for a shared disk, but a number that the host has used before may still have a
-// stale device there, so only the caller can ask for that.
-func placeLUN(s *catalog.State, targets []*catalog.Target, unit uuid.UUID, number *int) (*catalog.Target, int) {
-	if number != nil {
+// need equal numbers for a shared disk, but a number that the host has used for another disk may still
+// have a stale device there, so only the caller can ask for that.
+func placeLUN(s *catalog.State, targets []*catalog.Target, unit uuid.UUID, place placement) (*catalog.Target, int) {
+	if number := place.number; number != nil {
 		free := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.LUN(uint16(*number)) == nil })
 		return targets[max(free, 0)], *number // MapLUN refuses a number that is invalid or taken
+	}
+	if place.former {
+		for _, at := range s.FormerLUNs(unit) {
+			i := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.Name == at.Target })
+			if i >= 0 {
+				return targets[i], int(at.Number)
+			}
+		}
 	}
 	for _, n := range s.LUNsOf(unit) {
 		for _, t := range targets {

@@ -18,7 +18,7 @@ func TestHostWithAThousandDisks(t *testing.T) {
 	for i := range 1000 {
 		id := uuid.New()
 		s.Volumes = append(s.Volumes, catalog.Volume{ID: id, Name: fmt.Sprint("v", i)})
-		if _, added, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, nil, nil); err != nil || !added {
+		if _, added, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, placement{}, nil); err != nil || !added {
 			t.Fatalf("disk %d: %v, %v", i, added, err)
 		}
 	}
@@ -41,7 +41,7 @@ func TestAttachTakesTheLeastRecentNumber(t *testing.T) {
 		at := catalog.LUNAddress{Target: s.Targets[0].Name, Number: n}
 		s.LUNHistories = append(s.LUNHistories, &catalog.LUNHistory{LUNAddress: at, Sequence: uint64(uint8(n - oldest))})
 	}
-	if target, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: s.Volumes[0].ID}, nil, nil); err != nil || target.LUNs[0].Number != oldest {
+	if target, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: s.Volumes[0].ID}, placement{}, nil); err != nil || target.LUNs[0].Number != oldest {
 		t.Errorf("%+v, %v", target, err)
 	}
 }
@@ -59,13 +59,13 @@ func TestAttachReclaimsAnIdleTargetAtTheLimit(t *testing.T) {
 	s.Targets[5].Host = "idle"
 	sessions := map[string]int{"t2": 1, "t3": 1}
 	for _, want := range []string{"t5", "t4", "t3"} {
-		_, _, err := attach(s, "site", "", testHost+want, catalog.LUN{Volume: id}, nil, sessions)
+		_, _, err := attach(s, "site", "", testHost+want, catalog.LUN{Volume: id}, placement{}, sessions)
 		if err != nil || slices.ContainsFunc(s.Targets, func(t catalog.Target) bool { return t.Name == want }) {
 			t.Fatalf("%s was not reclaimed: %v", want, err)
 		}
 	}
 	for _, known := range []map[string]int{sessions, nil} {
-		if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, nil, known); err == nil {
+		if _, _, err := attach(s, "site", "", testHost, catalog.LUN{Volume: id}, placement{}, known); err == nil {
 			t.Fatal("a target with disks, or with another scope's sessions, was reclaimed")
 		}
 	}
@@ -79,7 +79,7 @@ func TestSharedDiskKeepsItsNumber(t *testing.T) {
 	scratch, shared := s.Volumes[0].ID, s.Volumes[1].ID
 	want := func(host string, disk uuid.UUID, chosen *int, number uint16) {
 		t.Helper()
-		target, _, err := attach(s, "site", "", host, catalog.LUN{Volume: disk}, chosen, nil)
+		target, _, err := attach(s, "site", "", host, catalog.LUN{Volume: disk}, placement{number: chosen}, nil)
 		if err != nil || target.VolumeLUN(disk).Number != number {
 			t.Fatalf("host %s: %+v, %v; want LUN %d", host, target, err, number)
 		}
@@ -99,7 +99,7 @@ func TestSharedDiskKeepsItsNumber(t *testing.T) {
 	want("used", shared, nil, 2)
 	want("used", scratch, new(1), 1)
 	for _, number := range []int{-1, 1, 256, 1 << 16} {
-		if _, _, err := attach(s, "site", "", "b", catalog.LUN{Volume: scratch}, &number, nil); err == nil {
+		if _, _, err := attach(s, "site", "", "b", catalog.LUN{Volume: scratch}, placement{number: &number}, nil); err == nil {
 			t.Errorf("LUN %d was accepted", number)
 		}
 	}

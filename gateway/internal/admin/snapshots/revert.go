@@ -24,28 +24,28 @@ func (a *Service) RevertVolume(ctx context.Context, name string, r api.RevertVol
 		return api.Reverted{}, err
 	}
 	return base.WithVolume(a.opt.Node, name, func(v *volume.Volume, _ *cache.Volume) (_ api.Reverted, err error) {
-		checkIdle := func(ctx context.Context) error { return a.checkIdle(ctx, v, r.IgnoreOffline) }
 		if r.Snapshot != "" { // so that nobody takes a disk down for a mistyped name
 			if _, err := v.Snapshot(r.Snapshot); err != nil {
 				return api.Reverted{}, err
 			}
 		}
 		// The revert checks again. This check spares a running host the pause.
-		if err := cmp.Or(rules.Allow(v.Entry(), rules.RevertContent), checkIdle(ctx)); err != nil {
+		if err := cmp.Or(rules.Allow(v.Entry(), rules.RevertContent), a.checkIdle(ctx, v, r.IgnoreOffline)); err != nil {
 			return api.Reverted{}, err
 		}
 		ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "rollback", v.Entry())
 		defer func() { finish(err) }()
-		return a.revert(ctx, v, r, checkIdle)
+		return a.revert(ctx, v, r)
 	})
 }
 
-func (a *Service) revert(ctx context.Context, v *volume.Volume, r api.RevertVolume, checkIdle func(context.Context) error) (out api.Reverted, _ error) {
+func (a *Service) revert(ctx context.Context, v *volume.Volume, r api.RevertVolume) (out api.Reverted, _ error) {
+	shutOut := func(ctx context.Context) error { return a.shutOutHosts(ctx, v, r.IgnoreOffline) }
 	var done volume.Reverted
 	if r.At != nil {
 		past, err := a.findPast(ctx, v, "", *r.At)
 		if err == nil {
-			done, err = v.RevertToPast(ctx, past, checkIdle)
+			done, err = v.RevertToPast(ctx, past, shutOut)
 		}
 		if err != nil {
 			return out, err
@@ -57,7 +57,7 @@ func (a *Service) revert(ctx context.Context, v *volume.Volume, r api.RevertVolu
 			err = cmp.Or(checkIntact(v, s), a.requireBucket(ctx, v))
 		}
 		if err == nil {
-			done, err = v.Revert(ctx, s, checkIdle)
+			done, err = v.Revert(ctx, s, shutOut)
 		}
 		if err != nil {
 			return out, err
@@ -66,6 +66,33 @@ func (a *Service) revert(ctx context.Context, v *volume.Volume, r api.RevertVolu
 	}
 	out.Volume, out.Undo, out.Unchanged = a.opt.Describe(v), done.Undo, done.Unchanged
 	return out, nil
+}
+
+// shutOutHosts checks that no host is logged in, and makes all nodes refuse the devices that hosts
+// may still have. It precedes the change of the content, so no crash can leave that unprotected.
+func (a *Service) shutOutHosts(ctx context.Context, v *volume.Volume, ignoreOffline bool) error {
+	err := a.checkIdle(ctx, v, ignoreOffline)
+	if err != nil {
+		return err
+	}
+	_, err = a.opt.Volumes.Update(func(s *catalog.State) error {
+		entry := s.VolumeByID(v.ID)
+		if entry == nil || !entry.Reverting { // another owner has cleared the mark, and may serve hosts
+			return api.Errorf(api.CodeUnavailable, "the revert of volume %s was interrupted: repeat it", v.Name())
+		}
+		for _, m := range s.MappedAt(v.ID) {
+			s.RenewLUN(catalog.LUNAddress{Target: m.Target, Number: m.LUN})
+		}
+		for _, at := range s.FormerLUNs(v.ID) {
+			s.RenewLUN(at)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	a.opt.Fleet.Propagate(ctx)
+	return nil
 }
 
 // checkIdle refuses a volume while a host is logged in to one of its targets, on any node. A mounted

@@ -38,7 +38,7 @@ func TestRevertKeepsEverythingButTheContent(t *testing.T) {
 		if v := done.Volume; !v.Protected || v.Labels["tier"] != "gold" || len(v.Mappings) != 1 || v.History.Seconds != 3600 || v.NAA != d.NAA || done.AsOf.After(*r.At) {
 			t.Fatalf("after the revert: %+v", done)
 		}
-		d.MustHoldAt(site.Nodes[2], 'a')
+		scanAgain(t, site.Nodes[2], d, 0).MustHoldAt(site.Nodes[2], 'a')
 		idle()
 
 		// The schedule neither stops nor expires the undo, and a late repeat still names it.
@@ -48,7 +48,7 @@ func TestRevertKeepsEverythingButTheContent(t *testing.T) {
 			t.Fatalf("the repeat of %s: %+v", done.Undo, again)
 		}
 		NoError(t, ErrorOf(c.RevertVolume(ctx, "v", api.RevertVolume{Snapshot: done.Undo})))
-		d.MustHoldAt(site.Nodes[0], 'b')
+		scanAgain(t, site.Nodes[0], d, 0).MustHoldAt(site.Nodes[0], 'b')
 		idle()
 
 		// The mirror alone has the reverted content and the way back.
@@ -84,7 +84,7 @@ func TestRevertAsksAboutAnOfflineNode(t *testing.T) {
 		d.Session.Close()
 		time.Sleep(time.Second)
 		NoError(t, ErrorOf(c.RevertVolume(ctx, "v", r)))
-		d.MustHoldAt(site.Nodes[1], 'a')
+		scanAgain(t, site.Nodes[1], d, 0).MustHoldAt(site.Nodes[1], 'a')
 	})
 }
 
