@@ -32,8 +32,8 @@ type AttachVolume struct {
 	// LUN chooses the number. By default it is the one that the disk has at other hosts, if this host has
 	// never used it, and otherwise the one that has been free for longest.
 	LUN *int `json:"lun,omitempty"`
-	// Transport states the one that the host is meant to use: tcp or iser. It has no effect below
-	// format level 8, if no portal serves it, or if an administrator has stated one for the host's name.
+	// Transport states the one that the host is meant to use: tcp or iser, or none to withdraw that. It has no
+	// effect below format level 8, if no portal serves it, or if an administrator has stated one for the host's name.
 	Transport string `json:"transport,omitempty"`
 }
 

@@ -76,6 +76,9 @@ func StateTransport(s *catalog.State, at *catalog.Target, transport string) (cha
 	if transport == "" || Require(s, Transports) != nil || NamedTransport(s, at.Host) != "" {
 		return false
 	}
+	if transport == api.NoTransport {
+		transport = ""
+	}
 	for i := range s.Targets {
 		if t := &s.Targets[i]; t.Host == at.Host && t.Scope == at.Scope && t.Transport != transport {
 			t.Transport, changed = transport, true

@@ -14,7 +14,7 @@ func transportActions() []simAction {
 	// attach usually gives the host a disk first, and returns a transport to ask for.
 	attach := func(t simTurn) string {
 		if t.chance(0.7) {
-			r := api.AttachVolume{Transport: oneOf(t.simulation, "", "tcp", "iser")}
+			r := api.AttachVolume{Transport: oneOf(t.simulation, "", "tcp", "iser", api.NoTransport)}
 			t.as("attachVolume").did(ErrorOf(t.api.AttachVolume(t.ctx, t.c.id, initiator, r)), r.Transport)
 		}
 		return oneOf(t.simulation, "tcp", "tcp", "iser")

@@ -50,6 +50,9 @@ func checkServed(paths []api.Path, transport string) error {
 // transportToState returns the transport of an attachment, or "" if no portal serves it. That is no
 // error, because a driver learns the portals only from the reply.
 func (a *Service) transportToState(ctx context.Context, r api.AttachVolume) (string, error) {
+	if r.Transport == api.NoTransport {
+		return r.Transport, nil
+	}
 	transport, err := rules.CheckTransport(r.Transport)
 	if transport == "" || checkServed(a.opt.Paths(ctx), transport) != nil {
 		return "", err

@@ -85,6 +85,9 @@ func TestTransportIsStored(t *testing.T) {
 			NoError(t, ErrorOf(first.ConnectHost(ctx, "db2", api.ConnectHost{Transport: "tcp"})))
 			NoError(t, ErrorOf(first.ConnectHost(ctx, Initiator+"2", api.ConnectHost{Kind: "linux-iser"})))
 			wantTransports(t, first, "db2=tcp =iser")
+			attachWith(t, first, "d", "db2", api.NoTransport)
+			attachWith(t, first, "d", Initiator+"2", api.NoTransport)
+			wantTransports(t, first, "db2=tcp =")
 		})
 	}
 }
