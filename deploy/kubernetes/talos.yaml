@@ -23,6 +23,7 @@ configFiles:
           }
       }
       blacklist_exceptions {
+          wwid "^36024953"
           device {
               vendor "ISERGATE"
               product ".*"
@@ -37,6 +38,7 @@ configFiles:
               prio alua
               failback immediate
               no_path_retry 30
+              fast_io_fail_tmo 1
               skip_kpartx yes
           }
       }
