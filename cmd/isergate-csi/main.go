@@ -27,6 +27,7 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate-csi/internal/driver"
 	"github.com/isergate/isergate/cmd/isergate-csi/internal/host"
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/logqueue"
 )
@@ -96,6 +97,13 @@ func parse(flags *flag.FlagSet, args []string) (*driver.Plugin, string, error) {
 	return &driver.Plugin{Name: *name, Version: cmp.Or(version, "devel"), Key: key, Log: log}, *socket, err
 }
 
+func checkTransport(transport string) error {
+	if !slices.Contains([]string{host.Auto, host.ISER, host.TCP}, transport) {
+		return fmt.Errorf("invalid transport %q: use auto, iser or tcp", transport)
+	}
+	return nil
+}
+
 func runController(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("isergate-csi controller", flag.ExitOnError)
 	addresses := flags.String("api", "", "API `addresses` of all gateway nodes, separated by commas")
@@ -103,6 +111,7 @@ func runController(ctx context.Context, args []string) error {
 	caFile := flags.String("ca-file", "", "`file` with the API's certificate authority (default: the system's)")
 	prefix := flags.String("prefix", "k8s-", "prefix of the volume names, as in the token's scope")
 	purgeAfter := flags.String("purge-after", "7d", "`duration` for which a deleted volume is kept; 0s purges it at once")
+	transport := flags.String("transport", host.Auto, "the nodes' --transport; with iser or tcp, the gateway reports paths that use the other")
 	metrics := flags.String("metrics-listen", "", "`address` that serves the health of volumes at /metrics, without authentication (default: none)")
 	plugin, socket, err := parse(flags, args)
 	if err != nil {
@@ -113,6 +122,10 @@ func runController(ctx context.Context, args []string) error {
 	}
 	if !namePrefix.MatchString(*prefix) {
 		return fmt.Errorf("invalid prefix %q: use 1 to 32 letters, digits, dots, underscores and dashes", *prefix)
+	}
+	err = checkTransport(*transport)
+	if err != nil {
+		return err
 	}
 	delay, err := units.ParseDuration(*purgeAfter)
 	if err != nil || delay < 0 {
@@ -127,6 +140,10 @@ func runController(ctx context.Context, args []string) error {
 	}
 	clients.preflight(ctx, *prefix)
 	controller := &driver.Controller{Plugin: plugin, Prefix: *prefix, PurgeAfter: delay, Client: clients.current}
+	controller.Transport = *transport
+	if *transport == host.Auto {
+		controller.Transport = api.NoTransport
+	}
 	if *metrics != "" {
 		listener, err := net.Listen("tcp", *metrics)
 		if err != nil {
@@ -157,8 +174,9 @@ func runNode(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	if !slices.Contains([]string{host.Auto, host.ISER, host.TCP}, *transport) {
-		return fmt.Errorf("invalid transport %q: use auto, iser or tcp", *transport)
+	err = checkTransport(*transport)
+	if err != nil {
+		return err
 	}
 	interval, err := units.ParseDuration(*trimInterval)
 	if err != nil || interval != 0 && interval < time.Second {

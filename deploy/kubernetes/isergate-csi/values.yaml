@@ -61,8 +61,8 @@ controller:
     requests: {cpu: 10m, memory: 32Mi}
 
 node:
-  # iser, tcp, or auto: iSER if the node shares the portal's fabric and the login works, otherwise TCP.
-  # A change applies once the node has had no volume.
+  # iser, tcp, or auto: iSER if the worker shares a portal's fabric, with TCP while a login fails.
+  # A change moves the paths of attached volumes, one at a time.
   transport: auto
   kubeletDir: /var/lib/kubelet
   # Time between trims of a mounted file system. Default: 1d. 0s turns trimming off.

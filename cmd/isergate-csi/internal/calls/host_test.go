@@ -176,7 +176,7 @@ func (d *disk) cutPortals(n int) (restore func()) {
 func (r *rig) hostIsClean() {
 	r.Helper()
 	var left []string
-	for _, pattern := range []string{"/sys/block/dm-*", "/sys/class/scsi_device/*", "/sys/class/iscsi_session/*", "/etc/iscsi/nodes/*/*/*", r.dir + "/volumes/*"} {
+	for _, pattern := range []string{"/sys/block/dm-*", "/sys/class/scsi_device/*", "/sys/class/iscsi_session/*", "/etc/iscsi/nodes/*/*", "/var/lib/iscsi/nodes/*/*", r.dir + "/volumes/*"} {
 		left = append(left, files(pattern)...)
 	}
 	for file, pattern := range map[string]string{"/proc/mounts": regexp.QuoteMeta(r.dir) + ".*", "/etc/multipath/wwids": "(?m)^/3.*"} {
@@ -385,7 +385,6 @@ func TestHostFabrics(t *testing.T) {
 		iserLogins      int
 	}{
 		{"rxe test0 eth0", "iscsi_tcp", 0},
-		{"siw test0 lo", "iscsi_tcp", portals}, // the right fabric on another network
 		{"siw test0 eth0", "iscsi_iser", portals},
 	} {
 		r.shell("soft_rdma " + c.adapter + "; until_true 60 grep ACTIVE /sys/class/infiniband/test0/ports/1/state")

@@ -35,6 +35,9 @@ type Controller struct {
 	Prefix string // of volume names
 	// PurgeAfter is how long a deleted volume can be undeleted.
 	PurgeAfter time.Duration
+	// Transport is the one that all nodes are meant to use. It is api.NoTransport if each chooses its
+	// own, which CSI gives the controller no way to learn.
+	Transport string
 	// Client returns the client for a call.
 	Client func() *api.Client
 }
@@ -210,9 +213,14 @@ func (c *Controller) ControllerPublishVolume(ctx context.Context, r *csi.Control
 	if !initiatorName.MatchString(node) {
 		return nil, notFound("node", node)
 	}
-	a, err := c.Client().AttachVolume(ctx, id, node, api.AttachVolume{
-		Exclusive: !isShared(capability), ReadOnly: r.GetReadonly() || isReadOnly(capability),
-	})
+	request := api.AttachVolume{Exclusive: !isShared(capability), ReadOnly: r.GetReadonly() || isReadOnly(capability), Transport: c.Transport}
+	a, err := c.Client().AttachVolume(ctx, id, node, request)
+	// Gateways up to 0.6.0 refuse the field. Any other refusal comes again without it.
+	refused := api.CodeOf(err) == api.CodeInvalid || api.CodeOf(err) == api.CodeForbidden
+	if refused && request.Transport != "" {
+		request.Transport = ""
+		a, err = c.Client().AttachVolume(ctx, id, node, request)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -91,6 +91,10 @@ func (n *Node) NodeGetVolumeHealth(_ context.Context, r *csi.NodeGetVolumeHealth
 	case up < wanted:
 		report(h, degraded, "PathsDown", fmt.Sprintf("%d of %d paths are up: check the network and the gateway's nodes", up, wanted))
 	}
+	transport, wrong := n.Host.WrongPaths(a)
+	if wrong > 0 {
+		report(h, degraded, "WrongTransport", fmt.Sprintf("the transport of %d of the paths is not %s: see the log of the node's driver", wrong, transport))
+	}
 	if connected && d.HasExt4Errors() {
 		report(h, degraded, "FileSystemErrors", "ext4 has recorded errors: stop the volume's pods, so that the next mount checks it")
 	}

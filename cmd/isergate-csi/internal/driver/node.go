@@ -248,8 +248,8 @@ func (n *Node) NodeGetVolumeStats(_ context.Context, r *csi.NodeGetVolumeStatsRe
 	}}, nil
 }
 
-// RepairPaths adds the paths to gateway nodes that were down when a volume was staged, until ctx
-// ends. iscsid and multipathd restore the paths that fail later.
+// RepairPaths adds the paths to gateway nodes that were down when a volume was staged, and replaces
+// sessions after a fallback, until ctx ends. iscsid and multipathd restore the paths that fail later.
 func (n *Node) RepairPaths(ctx context.Context) {
 	for {
 		select {
@@ -258,19 +258,43 @@ func (n *Node) RepairPaths(ctx context.Context) {
 		case <-time.After(repairInterval):
 		}
 		for _, id := range n.staged() {
-			if a, err := n.load(id); err != nil || !host.Incomplete(a) || n.Host.Probe(ctx, a) != nil {
-				continue
-			}
-			err := n.Plugin.exclusively(id, func() error {
-				a, err := n.load(id) // it may have been unstaged meanwhile
-				if err == nil && host.Incomplete(a) {
-					_, err = n.Host.Connect(ctx, a)
-				}
-				return err
-			})
-			if err != nil && status.Code(err) != codes.Aborted {
-				n.Plugin.Log.Warn("cannot repair paths", "volume", id, "err", err)
+			n.addPaths(ctx, id)
+		}
+		for _, a := range n.latestPerTarget() {
+			err := n.Host.Restore(ctx, a)
+			if err != nil {
+				n.Plugin.Log.Warn("cannot restore sessions; will retry", "target", a.Target, "err", err)
 			}
 		}
 	}
+}
+
+func (n *Node) addPaths(ctx context.Context, id string) {
+	if a, err := n.load(id); err != nil || !n.Host.Incomplete(a) || n.Host.Probe(ctx, a) != nil {
+		return
+	}
+	err := n.Plugin.exclusively(id, func() error {
+		a, err := n.load(id) // it may have been unstaged meanwhile
+		if err == nil && n.Host.Incomplete(a) {
+			_, err = n.Host.Connect(ctx, a)
+		}
+		return err
+	})
+	if err != nil && status.Code(err) != codes.Aborted {
+		n.Plugin.Log.Warn("cannot repair paths", "volume", id, "err", err)
+	}
+}
+
+// latestPerTarget returns the attachment that was staged last on each target. Its portals and CHAP
+// secret are the most likely to be current.
+func (n *Node) latestPerTarget() map[string]api.Attachment {
+	latest, saved := map[string]api.Attachment{}, map[string]time.Time{}
+	for _, id := range n.staged() {
+		a, loadErr := n.load(id)
+		info, statErr := os.Stat(filepath.Join(n.StateDir, id))
+		if loadErr == nil && statErr == nil && info.ModTime().After(saved[a.Target]) {
+			latest[a.Target], saved[a.Target] = a, info.ModTime()
+		}
+	}
+	return latest
 }

@@ -12,14 +12,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // The values of Options.Transport.
 const (
-	Auto = "auto" // iSER if the host is on the portal's fabric and the login works, otherwise TCP
+	Auto = "auto" // iSER if the host is on a portal's fabric, with TCP while a login fails
 	ISER = "iser"
 	TCP  = "tcp"
 )
@@ -28,6 +30,9 @@ const (
 	commandTimeout = time.Minute
 	deviceTimeout  = 30 * time.Second // for udev and multipathd to act
 )
+
+// root is where /sys, /dev and /etc are. Tests put them elsewhere.
+var root string
 
 // Options configure a Host.
 type Options struct {
@@ -51,15 +56,32 @@ func ReadInitiator(file string) (string, error) {
 type Host struct {
 	Options
 
+	// Tests replace these.
+	execute   func(ctx context.Context, program string, args ...string) ([]byte, error)
+	writeFile func(file string, text []byte, mode os.FileMode) error
+	readLinks func() []verbs.Link
+
+	// replacing is held while a session is replaced, and shared by the calls that change a disk's
+	// devices. Take it before turn.
+	replacing sync.RWMutex
+	attempts  map[[3]string]attempt // Restore's, by target, portal and purpose
+
+	linksMu   sync.Mutex // guards the two fields below
+	links     []verbs.Link
+	linksRead time.Time
+
 	// turn is a lock that a context can give up on. It guards logins, logouts, scans and the fields below.
 	turn       chan struct{}
 	configured bool
 	failed     map[[2]string]time.Time // the last failed login or probe, by target and portal
 }
 
-// New returns a Host. It changes nothing until the first Connect.
+// New returns a Host. It changes nothing until the first Connect or Restore.
 func New(o Options) *Host {
-	return &Host{Options: o, turn: make(chan struct{}, 1), failed: map[[2]string]time.Time{}}
+	return &Host{
+		Options: o, execute: execute, writeFile: os.WriteFile, readLinks: verbs.Links,
+		attempts: map[[3]string]attempt{}, turn: make(chan struct{}, 1), failed: map[[2]string]time.Time{},
+	}
 }
 
 func (h *Host) locked(ctx context.Context, f func() error) error {
@@ -74,13 +96,15 @@ func (h *Host) locked(ctx context.Context, f func() error) error {
 
 // Connect returns the multipath device of a disk. It needs one working path, and checks the NAA of each.
 func (h *Host) Connect(ctx context.Context, a api.Attachment) (Device, error) {
+	h.replacing.RLock()
+	defer h.replacing.RUnlock()
 	var paths []path
 	err := h.locked(ctx, func() (err error) {
 		if err := h.configureLocked(ctx); err != nil {
 			return err
 		}
 		if _, mapped := Find(a.NAA); !mapped {
-			if err := h.run(ctx, "multipath", "-a", wwid(a.NAA)); err != nil && !h.ExternalConfig {
+			if err := h.register(ctx, a.NAA); err != nil && !h.ExternalConfig {
 				return err
 			}
 		}
@@ -94,6 +118,10 @@ func (h *Host) Connect(ctx context.Context, a api.Attachment) (Device, error) {
 		} else if err != nil {
 			h.Log.Warn("disk lacks paths", "naa", a.NAA, "err", err)
 		}
+		transport, wrong := h.WrongPaths(a)
+		if wrong > 0 {
+			h.Log.Warn("disk has paths on the wrong transport", "naa", a.NAA, "paths", wrong, "wanted", transport)
+		}
 		return nil
 	})
 	if err != nil {
@@ -102,15 +130,11 @@ func (h *Host) Connect(ctx context.Context, a api.Attachment) (Device, error) {
 	return h.awaitMap(ctx, a.NAA, paths)
 }
 
-// Incomplete reports whether a connected disk has fewer paths than portals.
-func Incomplete(a api.Attachment) bool {
-	d, connected := Find(a.NAA)
-	return connected && len(glob(d.dir, "slaves/*")) < len(a.Portals)
-}
-
 // Disconnect removes a disk's map and devices, and logs out after the target's last disk. It fails
 // while the disk is open.
 func (h *Host) Disconnect(ctx context.Context, a api.Attachment) error {
+	h.replacing.RLock()
+	defer h.replacing.RUnlock()
 	if err := h.removeMap(ctx, a.NAA); err != nil {
 		return err
 	}
@@ -131,20 +155,31 @@ func (h *Host) Disconnect(ctx context.Context, a api.Attachment) error {
 	})
 }
 
-// run runs a program. Logs and errors leave out what follows a "-n", which may be a CHAP secret.
+func execute(ctx context.Context, program string, args ...string) ([]byte, error) {
+	return exec.CommandContext(ctx, program, args...).CombinedOutput()
+}
+
 func (h *Host) run(ctx context.Context, program string, args ...string) error {
+	_, err := h.output(ctx, program, args...)
+	return err
+}
+
+// output runs a program. Logs and errors leave out what follows a "-n", which may be a CHAP secret.
+func (h *Host) output(ctx context.Context, program string, args ...string) (string, error) {
 	shown, _, _ := strings.Cut(program+" "+strings.Join(args, " "), " -n ")
 	h.Log.Debug("step", "run", shown)
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, program, args...).CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", shown, err, strings.Join(strings.Fields(string(out)), " "))
+	out, err := h.execute(ctx, program, args...)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w: %s", shown, err, strings.Join(strings.Fields(string(out)), " "))
 	}
-	return nil
+	return string(out), nil
 }
 
 func exitStatus(err error) int {
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+	var exit interface{ ExitCode() int }
+	if errors.As(err, &exit) {
 		return exit.ExitCode()
 	}
 	return -1
@@ -153,7 +188,7 @@ func exitStatus(err error) int {
 // write sets an attribute in sysfs.
 func (h *Host) write(file, text string) error {
 	h.Log.Debug("step", "write", file, "text", text)
-	return os.WriteFile(file, []byte(text), 0)
+	return h.writeFile(file, []byte(text), 0)
 }
 
 // read returns an attribute in sysfs, or "" if its device is gone.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -13,49 +12,6 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// configFile sorts first, so that an administrator's files override it.
-const configFile = "/etc/multipath/conf.d/00-isergate-csi.conf"
-
-const config = `# Written by isergate-csi. To override a setting, add a file that sorts after this one.
-devices {
-    device {
-        vendor "ISERGATE"
-        product ".*"
-        path_grouping_policy group_by_prio
-        prio alua
-        failback immediate
-        no_path_retry 30
-        skip_kpartx yes
-    }
-}`
-
-func (h *Host) configureLocked(ctx context.Context) error {
-	if h.configured || h.ExternalConfig {
-		return nil
-	}
-	// The marker covers a crash between writing the file and reloading it.
-	const pending = configFile + ".pending"
-	if read(configFile) != config {
-		if err := errors.Join(
-			os.MkdirAll(filepath.Dir(configFile), 0o755),
-			os.WriteFile(pending, nil, 0o644),
-			os.WriteFile(configFile, []byte(config+"\n"), 0o644),
-		); err != nil {
-			return fmt.Errorf("%w: if /etc is read-only, configure multipathd yourself and set node.configureMultipath=false", err)
-		}
-	}
-	if _, err := os.Stat(pending); err == nil {
-		if err := h.run(ctx, "multipathd", "reconfigure"); err != nil {
-			return fmt.Errorf("%w: install multipath-tools on the node and start multipathd", err)
-		}
-		if err := os.Remove(pending); err != nil {
-			return err
-		}
-	}
-	h.configured = true
-	return nil
-}
-
 // Device is a disk's multipath map.
 type Device struct{ dir string }
 
@@ -63,7 +19,7 @@ func wwid(naa string) string { return "3" + naa }
 
 // Find returns the map of the disk with an NAA.
 func Find(naa string) (Device, bool) {
-	for _, dir := range glob("/sys/block", "dm-*") {
+	for _, dir := range glob(root+"/sys/block", "dm-*") {
 		if read(dir+"/dm/uuid") == "mpath-"+wwid(naa) {
 			return Device{dir}, true
 		}
@@ -85,20 +41,44 @@ func (d Device) HasExt4Errors() bool {
 
 func (d Device) name() string { return read(d.dir + "/dm/name") }
 
+// has reports whether a block device, such as sda, is a path of the map.
+func (d Device) has(name string) bool { return name != "" && len(glob(d.dir, "slaves/"+name)) > 0 }
+
 func sizeOf(dir string) int64 {
 	sectors, _ := strconv.ParseInt(read(dir+"/size"), 10, 64) // 0 if the device is gone
 	return 512 * sectors
 }
 
+// register lets multipathd map a disk, whatever its find_multipaths is.
+func (h *Host) register(ctx context.Context, naa string) error {
+	err := h.run(ctx, "multipath", "-a", wwid(naa))
+	if err == nil {
+		return nil
+	}
+	verbose := h.run(ctx, "multipath", "-v3", "-a", wwid(naa)) // only this level names a blacklist
+	if verbose == nil {
+		return nil
+	}
+	if strings.Contains(verbose.Error(), wwid(naa)+": wwid blacklisted") {
+		return blacklistError(naa)
+	}
+	return err
+}
+
+func blacklistError(naa string) error {
+	return fmt.Errorf(`a blacklist in multipath's configuration hides disk %s: find it with "multipathd show blacklist", `+
+		"add an entry of the same kind to blacklist_exceptions, and reconfigure multipathd", naa)
+}
+
 // awaitMap waits until the map has all of the paths.
 func (h *Host) awaitMap(ctx context.Context, naa string, paths []path) (d Device, err error) {
-	nudged := time.Now()
+	nudged, blacklisted := time.Now(), false
 	err = await(ctx, deviceTimeout, func() error {
 		var missing []string
 		var exists bool
 		d, exists = Find(naa)
 		for _, p := range paths {
-			if name := p.name(); !exists || name == "" || len(glob(d.dir, "slaves/"+name)) == 0 {
+			if name := p.name(); !exists || !d.has(name) {
 				missing = append(missing, name)
 			}
 		}
@@ -108,12 +88,15 @@ func (h *Host) awaitMap(ctx context.Context, naa string, paths []path) (d Device
 		// multipathd adds new devices by itself, but not those left by an interrupted removal.
 		if time.Since(nudged) > 3*time.Second {
 			for _, name := range missing {
-				_ = h.run(ctx, "multipathd", "add", "path", name) // the next round shows the result
+				reply, _ := h.output(ctx, "multipathd", "add", "path", name) // the next round shows the result
+				blacklisted = blacklisted || strings.Contains(reply, "blacklisted")
 			}
 			nudged = time.Now()
 		}
-		return fmt.Errorf("the multipath map of disk %s lacks %s: check that multipathd runs and does not blacklist it",
-			naa, strings.Join(missing, ", "))
+		if blacklisted {
+			return blacklistError(naa)
+		}
+		return fmt.Errorf("the multipath map of disk %s lacks %s: check that multipathd runs", naa, strings.Join(missing, ", "))
 	})
 	if err != nil {
 		return Device{}, err
@@ -134,6 +117,8 @@ func (h *Host) awaitMap(ctx context.Context, naa string, paths []path) (d Device
 
 // Grow makes a connected disk's map as large as the disk, which must have at least minBytes.
 func (h *Host) Grow(ctx context.Context, a api.Attachment, d Device, minBytes int64) error {
+	h.replacing.RLock()
+	defer h.replacing.RUnlock()
 	for _, p := range pathsOf(a) {
 		if !p.session.up() {
 			return fmt.Errorf("cannot resize disk %s while its path to %s is down", a.NAA, p.session.portal())
@@ -141,7 +126,7 @@ func (h *Host) Grow(ctx context.Context, a api.Attachment, d Device, minBytes in
 		if err := h.write(p.dir+"/rescan", "1"); err != nil {
 			return err
 		}
-		minBytes = max(minBytes, sizeOf("/sys/block/"+p.name()))
+		minBytes = max(minBytes, sizeOf(root+"/sys/block/"+p.name()))
 	}
 	if d.SizeBytes() >= minBytes {
 		return nil

@@ -79,7 +79,7 @@ func (p path) inquire() (naa string, err error) {
 	if !p.session.up() || p.name() == "" {
 		return "", fmt.Errorf("%s is not ready", p.dir)
 	}
-	f, err := os.OpenFile("/dev/"+p.name(), os.O_RDONLY|unix.O_NONBLOCK, 0)
+	f, err := os.OpenFile(root+"/dev/"+p.name(), os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return "", err
 	}

@@ -1,9 +1,11 @@
 package host
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"path/filepath"
 	"slices"
@@ -11,7 +13,6 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/iser/verbs"
 )
 
 // Exit statuses of iscsiadm.
@@ -29,7 +30,7 @@ const (
 type session string
 
 func sessionsOf(target string) (all []session) {
-	for _, dir := range glob("/sys/class/iscsi_session", "session*") {
+	for _, dir := range glob(root+"/sys/class/iscsi_session", "session*") {
 		if read(dir+"/targetname") == target {
 			all = append(all, session(dir))
 		}
@@ -39,10 +40,23 @@ func sessionsOf(target string) (all []session) {
 
 func (s session) up() bool { return read(string(s)+"/state") == "LOGGED_IN" }
 
+func (s session) id() string { return strings.TrimPrefix(filepath.Base(string(s)), "session") }
+
+func (s session) connection() string {
+	return root + "/sys/class/iscsi_connection/connection" + s.id() + ":0"
+}
+
 func (s session) portal() string {
-	number := strings.TrimPrefix(filepath.Base(string(s)), "session")
-	dir := "/sys/class/iscsi_connection/connection" + number + ":0"
-	return net.JoinHostPort(read(dir+"/persistent_address"), read(dir+"/persistent_port"))
+	return net.JoinHostPort(read(s.connection()+"/persistent_address"), read(s.connection()+"/persistent_port"))
+}
+
+func (s session) isAt(portal string) bool { return strings.EqualFold(s.portal(), portal) }
+
+func (s session) transport() string {
+	if read(s.scsiHost()+"/proc_name") == "iscsi_iser" {
+		return ISER
+	}
+	return TCP
 }
 
 // scsiHost returns the sysfs directory of the session's SCSI host, or "".
@@ -51,7 +65,7 @@ func (s session) scsiHost() string {
 	if err != nil {
 		return ""
 	}
-	return "/sys/class/scsi_host/" + filepath.Base(filepath.Dir(device))
+	return root + "/sys/class/scsi_host/" + filepath.Base(filepath.Dir(device))
 }
 
 // Probe lets Connect try a failed portal again once it accepts connections. One without TCP
@@ -83,71 +97,65 @@ func accepts(ctx context.Context, address string) bool {
 	return err == nil && conn.Close() == nil
 }
 
-// loginLocked logs in at each portal that has no session, and returns the failures. While another
+// loginLocked logs in at each node that lacks a session, and returns the failures. While another
 // portal works, one that has failed is left to Probe: it would delay every disk by a login timeout.
 func (h *Host) loginLocked(ctx context.Context, a api.Attachment) error {
-	sessions := sessionsOf(a.Target)
-	var failures []error
-	for _, portal := range a.Portals {
-		key := [2]string{a.Target, portal.Address}
-		if slices.ContainsFunc(sessions, func(s session) bool { return strings.EqualFold(s.portal(), portal.Address) }) ||
-			!h.failed[key].IsZero() && slices.ContainsFunc(sessions, session.up) {
-			continue
-		}
-		var err error
-		for _, transport := range transportsFor(h.Transport, portal, verbs.Links()) {
-			if err != nil {
-				h.Log.Warn("iSER login failed; trying TCP", "err", err)
-			}
-			if err = h.login(ctx, a, portal.Address, transport); err == nil {
-				break
-			}
-		}
-		if err != nil {
-			h.failed[key] = time.Now()
-			failures = append(failures, err)
-		} else {
-			delete(h.failed, key)
-		}
+	var skipped map[[2]string]time.Time
+	if slices.ContainsFunc(sessionsOf(a.Target), session.up) {
+		skipped = maps.Clone(h.failed)
 	}
-	return errors.Join(failures...)
+	loginAt := func(portals []string, transport string) (worked bool, failures error) {
+		for _, portal := range portals {
+			key := [2]string{a.Target, portal}
+			if !skipped[key].IsZero() {
+				continue
+			}
+			err := h.login(ctx, a, portal, transport, h.readRecord(ctx, a.Target, portal))
+			if err != nil {
+				h.failed[key] = time.Now()
+				failures = errors.Join(failures, err)
+				continue
+			}
+			delete(h.failed, key)
+			worked = true
+		}
+		return worked, failures
+	}
+	var failures error
+	for _, r := range h.plan(a, 0).routes {
+		wanted, fallback := r.missing(a.Target)
+		worked, err := loginAt(wanted, r.transport)
+		if !worked {
+			fellBack, tcpErr := loginAt(fallback, TCP)
+			if fellBack {
+				h.Log.Warn("using TCP until an iSER login works", "portals", fallback,
+					"reason", cmp.Or(err, errors.New("the node offers no iSER that this host can use")))
+				err = nil
+			}
+			err = errors.Join(err, tcpErr)
+		}
+		failures = errors.Join(failures, err)
+	}
+	return failures
 }
 
-func (h *Host) login(ctx context.Context, a api.Attachment, portal, transport string) error {
-	iface := "default"
-	if transport == ISER {
-		iface = "iser"
+// login adds a session. former is the node record whose timers it keeps.
+func (h *Host) login(ctx context.Context, a api.Attachment, portal, transport string, former map[string]string) error {
+	err := h.writeRecord(ctx, a, portal, transport, former)
+	if err == nil {
+		err = h.onRecord(ctx, a.Target, portal, transport, "--login")
 	}
-	iscsiadm := func(args ...string) error {
-		return h.run(ctx, "iscsiadm", append([]string{"-m", "node", "-T", a.Target, "-p", portal, "-I", iface}, args...)...)
-	}
-	update := []string{"-o", "update"}
-	set := func(name, value string) {
-		if value != "" {
-			update = append(update, "-n", name, "-v", value)
-		}
-	}
-	set("node.startup", "manual")
-	set("node.session.scan", "manual") // or a reconnect would bring removed devices back
-	set("node.session.initial_login_retry_max", "1")
-	if c := a.CHAP; c != nil {
-		set("node.session.auth.authmethod", "CHAP")
-		set("node.session.auth.username", c.User)
-		set("node.session.auth.password", c.Secret)
-		set("node.session.auth.username_in", c.MutualUser)
-		set("node.session.auth.password_in", c.MutualSecret)
-	}
-	if err := iscsiadm("-o", "new"); err != nil {
-		return err
-	}
-	if err := iscsiadm(update...); err != nil {
-		return err
-	}
-	err := iscsiadm("--login")
 	if err == nil || exitStatus(err) == sessionExists {
 		return nil
 	}
-	return errors.Join(err, iscsiadm("-o", "delete"))
+	err = errors.Join(err, h.onRecord(ctx, a.Target, portal, transport, "-o", "delete"))
+	// Without its record, a restarted iscsid would not manage the other transport's session properly.
+	for _, s := range sessionsOf(a.Target) {
+		if s.isAt(portal) && s.transport() != transport {
+			return errors.Join(err, h.writeRecord(ctx, a, portal, s.transport(), former))
+		}
+	}
+	return err
 }
 
 func (h *Host) logoutIfUnusedLocked(ctx context.Context, target string) error {

@@ -1,6 +1,7 @@
 package host
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -8,27 +9,43 @@ import (
 	"github.com/isergate/isergate/iser/verbs"
 )
 
-func TestTransportsFor(t *testing.T) {
-	both := []string{ISER, TCP}
+func TestPlan(t *testing.T) {
+	both, roce, iwarp := []string{ISER, TCP}, []string{verbs.RoCE}, []string{verbs.IWARP}
 	links := []verbs.Link{{Type: verbs.InfiniBand}, {Type: verbs.RoCE, Active: true}}
+	at := func(address string, transports, fabrics []string) api.Path {
+		return api.Path{Node: address[:1], Address: address, Transports: transports, Fabrics: fabrics}
+	}
+	twoPorts := []api.Path{at("a1", []string{ISER}, roce), at("a2", []string{TCP}, nil)}
 	for _, c := range []struct {
-		name, setting    string
-		offered, fabrics []string
-		links            []verbs.Link
-		want             string
+		name, setting string
+		portals       []api.Path
+		links         []verbs.Link
+		want          string // the transport, and each node's wanted portals and fallback; ? marks a doubtful node
 	}{
-		{"shared fabric", Auto, both, []string{verbs.IWARP, verbs.RoCE}, links, "iser tcp"},
-		{"other fabric", Auto, both, []string{verbs.IWARP}, links, "tcp"},
-		{"port down", Auto, both, []string{verbs.InfiniBand}, links, "tcp"},
-		{"no fabric", Auto, both, []string{}, links, "tcp"},
-		{"older gateway", Auto, both, nil, links, "iser tcp"},
-		{"no adapter", Auto, both, nil, nil, "tcp"},
-		{"TCP portal", Auto, []string{TCP}, nil, links, "tcp"},
-		{"iSER portal on another fabric", Auto, []string{ISER}, []string{verbs.IWARP}, links, ""},
-		{"forced iSER", ISER, both, []string{verbs.IWARP}, links, "iser"},
-		{"forced TCP", TCP, both, []string{verbs.RoCE}, links, "tcp"},
+		{"shared fabric", Auto, []api.Path{at("a", both, []string{verbs.IWARP, verbs.RoCE})}, links, "iser [a][a]"},
+		{"other fabric", Auto, []api.Path{at("a", both, iwarp)}, links, "tcp [a][]"},
+		{"other fabric and an offline node", Auto, []api.Path{at("a", both, iwarp), at("b", both, nil)}, links, "tcp [a][] [b][]"},
+		{"shared fabric and an offline node", Auto, []api.Path{at("a", both, roce), at("b", both, nil)}, links, "iser [a][a] [b][b]"},
+		{"a node without its adapter", Auto, []api.Path{at("a", both, roce), at("b", both, iwarp)}, links, "iser [a][a] [b][b]?"},
+		{"port down", Auto, []api.Path{at("a", both, []string{verbs.InfiniBand})}, links, "tcp [a][]"},
+		{"no fabric", Auto, []api.Path{at("a", both, []string{})}, links, "tcp [a][]"},
+		{"older gateway", Auto, []api.Path{at("a", both, nil)}, links, "iser [a][a]"},
+		{"no adapter", Auto, []api.Path{at("a", both, nil)}, nil, "tcp [a][]"},
+		{"TCP portal", Auto, []api.Path{at("a", []string{TCP}, nil)}, links, "tcp [a][]"},
+		{"only iSER portals", Auto, []api.Path{at("a", []string{ISER}, roce)}, links, "iser [a][]"},
+		{"iSER portal on another fabric", Auto, []api.Path{at("a", []string{ISER}, iwarp)}, links, "tcp [][]"},
+		{"two ports", Auto, twoPorts, links, "iser [a1][a2]"},
+		{"two ports and no adapter", Auto, twoPorts, nil, "tcp [a2][]"},
+		{"two networks", Auto, []api.Path{at("a1", both, roce), at("a2", both, iwarp)}, links, "iser [a1][a1 a2]"},
+		{"forced iSER", ISER, []api.Path{at("a", both, iwarp)}, links, "iser [a][]"},
+		{"forced TCP", TCP, []api.Path{at("a", both, roce)}, links, "tcp [a][]"},
 	} {
-		if got := transportsFor(c.setting, api.Path{Transports: c.offered, Fabrics: c.fabrics}, c.links); strings.Join(got, " ") != c.want {
+		p := makePlan(c.setting, c.portals, c.links, false)
+		got := []string{p.transport}
+		for _, r := range p.routes {
+			got = append(got, fmt.Sprintf("%v%v%s", r.wanted, r.fallback, map[bool]string{true: "?"}[r.doubtful]))
+		}
+		if strings.Join(got, " ") != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}

@@ -83,7 +83,9 @@ func TestLinuxCSI(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
 	host, cycles := newCSIHost(t), cmp.Or(os.Getenv("ISERGATE_CYCLES"), "200")
-	for _, name := range []string{"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Fabrics", "Trim", "Immutable", "Cycles"} {
+	for _, name := range []string{
+		"Sanity", "Killed", "DetachedByForce", "ReusedLUN", "XFSAndLatePath", "Fabrics", "Fallback", "Timers", "Blacklists", "Trim", "Immutable", "Cycles",
+	} {
 		passed := t.Run(name, func(t *testing.T) {
 			// Some take longer than labtest allows a script.
 			out, err := host.Guest.Guest.Run(t.Context(), host.command+fmt.Sprintf("-test.run=^TestHost%s$ -test.timeout=40m -cycles %s", name, cycles))

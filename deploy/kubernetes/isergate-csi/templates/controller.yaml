@@ -47,6 +47,9 @@ spec:
             - --attach-key-file=/etc/isergate/attach-key
             - --prefix={{ .Values.prefix }}
             - --purge-after={{ .Values.purgeAfter }}
+          {{- if ne .Values.node.transport "auto" }}
+            - --transport={{ .Values.node.transport }}
+          {{- end }}
             - --log-level={{ .Values.logLevel }}
           {{- with .Values.controller.metricsPort }}
             - --metrics-listen=:{{ . }}

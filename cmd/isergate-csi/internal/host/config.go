@@ -1,0 +1,86 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// configFile sorts first, so that an administrator's files override it.
+const configFile = "/etc/multipath/conf.d/00-isergate-csi.conf"
+
+const config = `# Written by isergate-csi. To override a setting, add a file that sorts after this one.
+blacklist_exceptions {
+    wwid "^36024953"
+    device {
+        vendor "ISERGATE"
+        product ".*"
+    }
+}
+devices {
+    device {
+        vendor "ISERGATE"
+        product ".*"
+        path_grouping_policy group_by_prio
+        prio alua
+        failback immediate
+        no_path_retry 30
+        fast_io_fail_tmo 1
+        skip_kpartx yes
+    }
+}`
+
+// earlierConfig is the text that releases up to 0.6.0 wrote.
+const earlierConfig = `# Written by isergate-csi. To override a setting, add a file that sorts after this one.
+devices {
+    device {
+        vendor "ISERGATE"
+        product ".*"
+        path_grouping_policy group_by_prio
+        prio alua
+        failback immediate
+        no_path_retry 30
+        skip_kpartx yes
+    }
+}`
+
+// configureLocked writes multipathd's settings, unless an administrator has edited the file.
+func (h *Host) configureLocked(ctx context.Context) error {
+	if h.configured || h.ExternalConfig {
+		return nil
+	}
+	// The marker covers a crash between writing the file and reloading it.
+	file := root + configFile
+	pending := file + ".pending"
+	_, err := os.Stat(pending)
+	interrupted := err == nil
+	text := read(file)
+	torn := interrupted && (strings.HasPrefix(config, text) || strings.HasPrefix(earlierConfig, text))
+	switch {
+	case text == config:
+	case text == "", text == earlierConfig, torn:
+		err := errors.Join(
+			os.MkdirAll(filepath.Dir(file), 0o755),
+			os.WriteFile(pending, nil, 0o644),
+			os.WriteFile(file, []byte(config+"\n"), 0o644),
+		)
+		if err != nil {
+			return fmt.Errorf("%w: if /etc is read-only, configure multipathd yourself and set node.configureMultipath=false", err)
+		}
+	default:
+		h.Log.Warn("keeping edited multipath settings; to get the current ones, delete the file and restart the plugin", "file", configFile)
+	}
+	if _, err := os.Stat(pending); err == nil {
+		if err := h.run(ctx, "multipathd", "reconfigure"); err != nil {
+			return fmt.Errorf("%w: install multipath-tools on the node and start multipathd", err)
+		}
+		if err := os.Remove(pending); err != nil {
+			return err
+		}
+	}
+	h.configured = true
+	return nil
+}
