@@ -67,6 +67,43 @@ sub holds ($device, $seed, $what) {
     return ok($data eq pattern($seed), $what);
 }
 
+# Returns each session's transport and timers, and multipath's timer.
+sub timers () {
+    return join ', ', sort map {
+        "$_->{transport} " . join ' ', map { read_file($_) } "$_->{connection}/recv_tmo", "$_->{connection}/ping_tmo", "$_->{dir}/recovery_tmo"
+    } Isergate::Host::sessions();
+}
+
+# One round of pvestatd, without the pauses between retries. Returns whether there will be another.
+sub poll () {
+    for (1, 2) {    # the first call may only ask for the second
+        utime 0, 0, map { Isergate::Host::files("/run/isergate-proxmox.$_") } qw(gw.transport gw.missing-paths attempts/*);
+        my $is_due = -e '/run/isergate-proxmox.gw.missing-paths';
+        $PLUGIN->activate_storage('gw', $CONFIG);
+        last if $is_due;
+    }
+    return -e '/run/isergate-proxmox.gw.missing-paths';
+}
+
+sub poll_until_done () {
+    for (1 .. 6) { return if !poll() }
+    return fail('the sessions are still outdated');
+}
+
+# Runs code while another process writes blocks to a device, and reads them back past the page cache.
+sub under_load ($device, $code) {
+    my $script = 'n=0; until [ -e /run/stop ]; do head -c 65536 /dev/urandom >/run/block; '
+        . 'dd if=/run/block of=$0 bs=64k seek=16 oflag=direct status=none; '
+        . 'dd if=$0 bs=64k skip=16 count=1 iflag=direct status=none | cmp - /run/block; n=$((n + 1)); sleep 0.2; done; echo $n';
+    unlink '/run/stop';
+    local %ENV = (PATH => '/usr/bin:/bin');
+    open my $writer, '-|', 'sh', '-ec', $script, $device or die "sh: $!";    ## no critic (RequireBriefOpen)
+    $code->();
+    write_file('/run/stop', '');
+    my $rounds = readline($writer) // 0;
+    return ok(close($writer) && $rounds > 1, 'no I/O error in ' . (0 + $rounds) . ' rounds');
+}
+
 my %parts;
 
 $parts{'node-down'} = sub {
@@ -119,16 +156,109 @@ $parts{fallback} = sub {
     is_deeply(\@warnings, [], 'iSER is not tried on another fabric');
     deactivate($disk);
 
-    # A node that does not report its fabrics is tried.
+    # Without any node's fabrics, iSER is tried.
     no warnings qw(once redefine);
     local *PVE::Storage::Custom::IsergatePlugin::add_disk = sub ($attachment, @rest) {
-        delete $attachment->{portals}[0]{fabrics};
+        delete $_->{fabrics} for $attachment->{portals}->@*;
         return Isergate::Host::add_disk($attachment, @rest);
     };
-    holds(activate($disk), 'direct', 'data after a failed iSER login');
+    holds(activate($disk), 'direct', 'data after failed iSER logins');
     uses('iscsi_tcp');
-    is(scalar(grep { /falling back to TCP/ } @warnings), 1, 'one fallback');
+    is(scalar(grep { /falling back to TCP/ } @warnings), 3, 'three fallbacks');
     has_disks(1, 'after the fallback');
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+# The host's adapter is on the wrong network at first, so iSER logins fail.
+$parts{recovery} = sub {
+    local $CONFIG->{'isergate-transport'} = 'auto';
+    my ($disk, $other, @warnings) = (alloc(111), alloc(111));
+    local $SIG{__WARN__} = sub ($text) { note $text; push @warnings, $text };
+    my $move_adapter = sub ($interface) {
+        Isergate::Host::must_run(qw(rdma link), @$_) for [qw(delete siw0)], [qw(add siw0 type siw netdev), $interface];
+        Isergate::Host::wait_for(60, sub (@) { Isergate::Host::fabrics() }) or die 'the adapter is not active';
+    };
+    $move_adapter->('lo');
+    put(my $device = activate($disk), 'kept');
+    activate($other);
+    is(timers(), join(', ', ('tcp 1 3 1') x 3), 'TCP with our timers');
+    is(scalar(grep { /uses tcp instead of iser/ } @warnings), 6, 'each activation reports the fallback');
+    under_load($device, sub {
+        ok(poll(), 'iSER still fails');
+        like($warnings[-1], qr/cannot replace the tcp session .* over iser/);
+        has_disks(2, 'after a failed attempt');
+        $move_adapter->('eth0');
+        poll_until_done();
+    });
+    is(timers(), join(', ', ('iser 1 3 1') x 3), 'iSER with our timers');
+    uses('iscsi_iser');
+    has_disks(2, 'after the recovery');
+    free($other);
+
+    # Another storage that shares the sessions keeps them on its transport.
+    $CONFIG->{'isergate-transport'} = 'tcp';
+    {
+        local $PVE::Storage::Plugin::STORAGES{fast} = { %$CONFIG, 'isergate-prefix' => 'pve-fast-', 'isergate-transport' => 'iser' };
+        Isergate::Host::set_link('/dev/isergate/fast/disk', Isergate::Host::linked_naa($device));
+        poll();
+        uses('iscsi_iser');
+        unlink '/dev/isergate/fast/disk', '/run/isergate-proxmox.gw.transport';
+    }
+    under_load($device, \&poll_until_done);
+    uses('iscsi_tcp');
+    has_disks(1, 'after a change of the option');
+    holds($device, 'kept', 'data');
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+# An earlier release has logged in with open-iscsi's timers, and an administrator has changed one record.
+$parts{timers} = sub {
+    my ($disk, $run) = (alloc(112), \&Isergate::Host::run);
+    my $device = do {
+        no warnings 'redefine';
+        local *Isergate::Host::run = sub (@args) { $run->(map { $_ > 1 && $args[ $_ - 2 ] =~ /noop_out/ ? 5 : $args[$_] } keys @args) };
+        activate($disk);
+    };
+    is(timers(), join(', ', ('tcp 5 5 1') x 3), 'the default timers');
+    my ($session) = Isergate::Host::sessions();
+    Isergate::Host::must_run(qw(iscsiadm -m session -r), $session->{id}, qw(-o update -n node.conn[0].timeo.noop_out_timeout -v 9));
+    unlink '/run/isergate-proxmox.gw.transport';
+    {
+        my ($path) = map { s{.*/}{/dev/}r } Isergate::Host::files('/sys/block/dm-*/slaves/*');
+        my $register = sub ($key) { Isergate::Host::must_run(qw(sg_persist --out --register-ignore), "--param-sark=$key", $path) };
+        my $warnings;
+        local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
+        $register->('abc');
+        poll();
+        like($warnings, qr/persistent reservations/, 'a registered key keeps the sessions');
+        is(timers(), join(', ', ('tcp 5 5 1') x 3), 'they have not changed');
+        $register->(0);
+    }
+    under_load($device, \&poll_until_done);
+    is(timers(), 'tcp 1 3 1, tcp 1 3 1, tcp 1 9 1', 'our timers, and that of the administrator');
+    has_disks(1, 'after the replacement');
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+$parts{blacklists} = sub {
+    my $disk = alloc(113);
+    my $blacklist = sub ($entry) {
+        write_file('/etc/multipath.conf', "blacklist {\n$entry\n}\n");
+        Isergate::Host::must_run(qw(multipathd reconfigure));
+        Isergate::Host::wait_for(60, sub (@) { (Isergate::Host::run(qw(multipathd show daemon)))[1] =~ /idle|running/ });
+    };
+    $blacklist->('wwid ".*"');
+    activate($disk);
+    has_disks(1, 'with all WWIDs on the blacklist');
+    deactivate($disk);
+    like(error_of(sub { Isergate::Host::register('5' x 32) }), qr/a blacklist .* hides disk/, 'a disk without an exception');
+    $blacklist->('devnode "^sd"');
+    like(error_of(sub { activate($disk) }), qr/a blacklist .* hides disk/, 'another kind of blacklist');
+    $blacklist->('');
+    unlink '/etc/multipath.conf';
     free($disk);
     has_disks(0, 'at the end');
 };

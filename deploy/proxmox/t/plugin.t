@@ -294,18 +294,57 @@ subtest 'fabrics' => sub {
     make_path((my $device = "$Isergate::Host::ROOT/sys/class/infiniband/a") . '/ports/1');
     for my $case (
         ['1: CA', 'Ethernet', '4: ACTIVE', ['iWARP'], 'tcp'],
-        ['1: CA', 'Ethernet', '4: ACTIVE', ['RoCE', 'iWARP'], 'iser tcp'],
+        ['1: CA', 'Ethernet', '4: ACTIVE', ['RoCE', 'iWARP'], 'iser'],
         ['1: CA', 'Ethernet', '1: DOWN', ['RoCE'], 'tcp'],
         ['1: CA', 'InfiniBand', '4: ACTIVE', ['RoCE'], 'tcp'],
-        ['1: CA', 'InfiniBand', '4: ACTIVE', undef, 'iser tcp'],
-        ['4: RNIC', 'Ethernet', '4: ACTIVE', ['iWARP'], 'iser tcp'],
+        ['1: CA', 'InfiniBand', '4: ACTIVE', undef, 'iser'],
+        ['4: RNIC', 'Ethernet', '4: ACTIVE', ['iWARP'], 'iser'],
         ['4: RNIC', 'Ethernet', '4: ACTIVE', [], 'tcp'],
     ) {
         Isergate::Host::write_file("$device/$_", shift @$case) for qw(node_type ports/1/link_layer ports/1/state);
-        my $portal = { transports => [qw(iser tcp)], fabrics => $case->[0] };
-        is(join(' ', Isergate::Host::transports_for($portal, 'auto')), $case->[1]);
-        is(join(' ', Isergate::Host::transports_for($portal, 'iser')), 'iser');
+        my $attachment = { portals => [{ transports => [qw(iser tcp)], fabrics => $case->[0] }] };
+        is(Isergate::Host::host_transport($attachment, 'auto'), $case->[1]);
+        is(Isergate::Host::host_transport($attachment, 'iser'), 'iser');
     }
+};
+
+subtest 'routes' => sub {
+    my $portal = sub ($address, $transports, $fabrics = ['RoCE']) {
+        return { node => substr($address, 0, 1), address => $address, transports => [split ' ', $transports], fabrics => $fabrics };
+    };
+    my $ports = [$portal->('a1', 'iser'), $portal->('a2', 'tcp')];
+
+    # Each node's transport, and its portals that lack a session, are for a fallback, and have a wrong session.
+    for my $case (
+        ['only iSER portals', 'auto', [$portal->('a', 'iser')], [], 'iser/a//'],
+        ['two ports', 'auto', $ports, [], 'iser/a1/a2/'],
+        ['two ports after a fallback', 'auto', $ports, [{ portal => 'a2', transport => 'tcp' }], 'iser/a1/a2/a2'],
+        ['forced iSER', 'iser', $ports, [], 'iser/a1//'],
+        ['forced TCP', 'tcp', $ports, [{ portal => 'a1', transport => 'iser' }], 'tcp/a2//a1'],
+        ['a node without its adapter', 'auto', [$portal->('a', 'iser tcp'), $portal->('b', 'iser tcp', [])], [], 'iser/a/a/ iser//b/'],
+        ['an offline node', 'auto', [$portal->('a', 'iser tcp', ['iWARP']), $portal->('b', 'iser tcp', undef)], [], 'tcp/a// tcp/b//'],
+        ['a lost fabric', 'auto', [$portal->('a', 'iser tcp', [])], [{ portal => 'a', transport => 'iser' }], 'iser//a/'],
+    ) {
+        my ($name, $setting, $portals, $sessions, $want) = @$case;
+        my @got = map {
+            join '/', $_->{transport}, map { join ',', map { $_->{address} // $_->{portal} } @$_ } $_->@{qw(lacking fallback wrong)}
+        } Isergate::Transport::routes($setting, $portals, ['RoCE'], $sessions);
+        is("@got", $want, $name);
+    }
+};
+
+subtest 'the stated transport' => sub {
+    my $name = alloc(850);
+    local $CONFIG->{'isergate-transport'} = 'iser';
+    my $activate = sub { $PLUGIN->activate_volume('gw', $CONFIG, $name) };
+    my @stated;
+    intercept(sub ($request, $body) { push @stated, $body->{transport} // () if $request =~ /\APUT/; return }, $activate);
+    is("@stated", 'iser');
+
+    # The gateway refuses an unknown field, as older ones do with this one.
+    my $rename = sub ($request, $body) { $body->{unknown} = delete $body->{transport} if $body && $body->{transport}; return };
+    is(error_of(sub { intercept($rename, $activate) }), 'no error', 'an older gateway');
+    free($name);
 };
 
 subtest 'silent nodes, in simulated time' => sub {

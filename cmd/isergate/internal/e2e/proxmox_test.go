@@ -24,6 +24,12 @@ func TestProxmoxPlugin(t *testing.T) {
 	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "-It/lib", "t/plugin.t", site.urls(), site.ca(), token)
 }
 
+func TestProxmoxSessions(t *testing.T) {
+	t.Parallel()
+	testtier.System.Need(t, "perl", "perlcritic")
+	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "t/restore.t")
+}
+
 // The plugin's calls in a guest with multipathd. ISERGATE_CYCLES sets the number of cycles.
 func TestLinuxProxmox(t *testing.T) {
 	testtier.Lab.Only(t)
@@ -50,7 +56,9 @@ func TestLinuxProxmox(t *testing.T) {
 		part(t, "cycles", driverCycles(200), 1)
 		part(t, "cycles", 3, 3)
 	})
-	for _, name := range []string{"transports", "operations", "streams", "killed-activation", "abandoned-activation", "killed-changes"} {
+	for _, name := range []string{
+		"transports", "recovery", "timers", "blacklists", "operations", "streams", "killed-activation", "abandoned-activation", "killed-changes",
+	} {
 		run(name, func(t *testing.T) { part(t, name) })
 	}
 	run("fallback", func(t *testing.T) {

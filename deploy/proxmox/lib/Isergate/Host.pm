@@ -15,15 +15,27 @@ use IPC::Open3 qw(open3);
 use List::Util qw(any first uniq);
 use Time::HiRes qw(sleep);
 
+use Isergate::Transport qw(choose_transport is_at routes);
+
 our @EXPORT_OK = qw(
-    add_disk checked disk_locked down_portals host_file initiator linked_naa locked logout_if_unused
-    map_of read_file remove_disk set_link targets_of write_file
+    add_disk await_map checked device disk_locked down_portals fabrics files has_default_timers host_file host_routes
+    host_transport iface_of initiator linked_naa locked login logout_if_unused map_of must_run on_record paths
+    portal_address read_file read_timers remove_disk scan_lun sessions set_link targets_of wait_for write_file
+    write_record
 );
 
 # Tests put the host's files elsewhere.
 our $ROOT = '';
 
 my $NO_SUCH_OBJECT = 21;    # exit status of iscsiadm
+
+# These let the host leave a node that has stopped answering within seconds. A value other than
+# open-iscsi's default is an administrator's. The attribute shows a connection's value in sysfs.
+my $DEFAULT_TIMER = 5;
+my %TIMERS = (
+    'node.conn[0].timeo.noop_out_interval' => { seconds => 1, attribute => 'recv_tmo' },
+    'node.conn[0].timeo.noop_out_timeout' => { seconds => 3, attribute => 'ping_tmo' },
+);
 
 # Returns the value untainted, or dies if it does not match.
 sub checked ($what, $value, $pattern) {
@@ -109,8 +121,13 @@ sub sessions ($target = undef) {
         my ($name) = read_file("$dir/targetname") =~ /\A([\w.-]+\.isergate:host\.[\w.]+)\z/a or next;
         next if $target && $name ne $target;
         my $connection = $dir =~ s{iscsi_session/session(\d+)\z}{iscsi_connection/connection$1:0}r;
+        my ($driver) = map { read_file($_) } files("$dir/device/../scsi_host/*/proc_name");
         push @sessions, {
             dir => $dir,
+            id => $dir =~ s/.*session//r,
+            connection => $connection,
+            transport => ($driver // '') eq 'iscsi_iser' ? 'iser' : 'tcp',
+            iface => read_file("$dir/ifacename"),
             target => $name,
             portal => lc join(':', map { read_file("$connection/persistent_$_") } qw(address port)),
             up => read_file("$dir/state") eq 'LOGGED_IN',
@@ -141,9 +158,35 @@ sub map_of ($naa) {
 
 sub map_name ($map) { return checked('map name', read_file("$map/dm/name"), qr/\w[\w.:+-]*/a) }
 
-# Logs in at one portal. Returns undef, or the reason for the failure.
-sub login ($target, $address, $transport, $chap) {
-    my @node = (qw(iscsiadm -m node -T), $target, '-p', $address, '-I', $transport eq 'iser' ? 'iser' : 'default');
+sub portal_address ($portal) { return checked('portal', $portal->{address}, qr/[\w\[][\w.:\]-]*:\d+/a) }
+
+sub iface_of ($transport) { return $transport eq 'iser' ? 'iser' : 'default' }
+
+# Returns the beginning of a command for a node record.
+sub on_record ($target, $address, $transport) { return (qw(iscsiadm -m node -T), $target, '-p', $address, '-I', iface_of($transport)) }
+
+# Returns the timers in a portal's node record, if it has one. It asks iscsiadm, because the
+# directory of the records differs between releases of Debian.
+sub read_timers ($target, $address) {
+    my (undef, $text) = run(qw(iscsiadm -m node -T), $target, '-p', $address);
+    return { map { $text =~ /^\Q$_\E = (\d+)$/am ? ($_ => $1) : () } keys %TIMERS };
+}
+
+# Returns whether a new session would get shorter timers than this one.
+sub has_default_timers ($session, $address) {
+    my @default = grep { read_file("$session->{connection}/$TIMERS{$_}{attribute}") eq $DEFAULT_TIMER }
+        grep { $TIMERS{$_}{seconds} != $DEFAULT_TIMER } keys %TIMERS;
+    return 0 if !@default;
+
+    # open-iscsi also uses its default if only one of the timers is 0.
+    my $recorded = read_timers($session->{target}, $address);
+    return any { $recorded->{$_} // 1 } @default;
+}
+
+# Replaces a portal's node record, also one for the other transport: open-iscsi keeps one file for
+# both. It keeps an administrator's timers from the former record or from iscsid.conf.
+sub write_record ($target, $address, $transport, $chap, $former) {
+    my @node = on_record($target, $address, $transport);
     my %settings = (
         'node.startup' => 'manual',
         'node.session.scan' => 'manual',    # or a reconnect would bring removed devices back
@@ -155,10 +198,29 @@ sub login ($target, $address, $transport, $chap) {
         ($settings{"node.session.auth.$keys{$field}"}) = $chap->{$field} =~ /\A(.*)\z/s;
     }
     must_run(@node, qw(-o new));
+    my $configured = read_timers($target, $address);
+    for my $name (keys %TIMERS) {
+        my $ours = $TIMERS{$name}{seconds};
+        $settings{$name} = (first { defined && $_ != $DEFAULT_TIMER && $_ != $ours } $former->{$name}, $configured->{$name}) // $ours;
+    }
     must_run(@node, qw(-o update), map { ('-n', $_, '-v', $settings{$_}) } sort keys %settings);
+    return;
+}
+
+# Logs in at one portal. Returns nothing, or the reason for the failure.
+sub login ($target, $portal, $transport, $chap, $timers = undef) {
+    my $address = portal_address($portal);
+    return "$address: the node is offline" if !$portal->{online};
+    $timers //= read_timers($target, $address);
+    write_record($target, $address, $transport, $chap, $timers);
+    my @node = on_record($target, $address, $transport);
     my ($status, $text) = run(@node, '--login');
     return if !$status;
     run(@node, qw(-o delete));
+
+    # Without its record, a restarted iscsid would not manage the other transport's session properly.
+    my $other = first { is_at($_, $portal) && $_->{transport} ne $transport } sessions($target);
+    write_record($target, $address, $other->{transport}, $chap, $timers) if $other;
     return "$address over $transport: " . ($text =~ s/\s*\n/; /gr);
 }
 
@@ -170,34 +232,53 @@ sub fabrics () {
     } @ports;
 }
 
-# Returns the transports to try at a portal, in order. A portal without fabrics may have any.
-sub transports_for ($portal, $transport) {
-    my %offered = map { $_ => 1 } $portal->{transports}->@*;
-    return grep { $offered{$_} } $transport if $transport ne 'auto';
-    my %own = map { $_ => 1 } fabrics();
-    my $shared = any { $own{$_} } @{ $portal->{fabrics} // [keys %own] };
-    return grep { $offered{$_} } $shared ? qw(iser tcp) : 'tcp';
+sub host_facts ($attachment, $setting) {
+    return ($setting, $attachment->{portals}, [$setting eq 'auto' ? fabrics() : ()], [sessions($attachment->{target})]);
 }
 
-# Logs in at each portal that has no session. Returns the reasons for those that still have none.
-sub login_all ($target, $attachment, $transport) {
-    my %present = map { $_->{portal} => 1 } sessions($target);
+# Returns the transport that this host is meant to use for an attachment.
+sub host_transport ($attachment, $setting) { return choose_transport(host_facts($attachment, $setting)) }
+
+sub host_routes ($attachment, $setting) { return routes(host_facts($attachment, $setting)) }
+
+# Logs in at each node that lacks a session. Returns the reasons for those that still do. Replacing
+# a session that works is left to Isergate::Restore.
+sub login_all ($target, $attachment, $setting) {
     my @failures;
-    for my $portal ($attachment->{portals}->@*) {
-        my $address = checked('portal', $portal->{address}, qr/[\w\[][\w.:\]-]*:\d+/a);
-        next if $present{ lc $address =~ tr/[]//dr };
-        if (!$portal->{online}) {
-            push @failures, "$address: the node is offline";
-            next;
+    for my $route (host_routes($attachment, $setting)) {
+        next if any { $_->{up} } $route->{wrong}->@*;
+        my @failed = map { login($target, $_, $route->{transport}, $attachment->{chap}) } $route->{lacking}->@*;
+        my $has_session = $route->{right}->@* || $route->{wrong}->@* || @failed < $route->{lacking}->@*;
+        my @fallback = grep { $_->{online} } $route->{fallback}->@*;
+        if (!$has_session && @fallback) {
+            warn 'isergate: falling back to TCP: ' . (join('; ', @failed) || "$fallback[0]{address} offers no iSER that this host can use") . "\n";
+            @failed = map { login($target, $_, 'tcp', $attachment->{chap}) } $route->{fallback}->@*;
         }
-        my $failure;
-        for my $candidate (transports_for($portal, $transport)) {
-            warn "isergate: falling back to TCP: $failure\n" if $failure;
-            $failure = login($target, $address, $candidate, $attachment->{chap}) or last;
+        elsif (!$has_session && !@failed) {
+            @failed = map { "$_->{address}: the node is offline" } $route->{fallback}->@*;
         }
-        push @failures, $failure // ();
+        push @failures, @failed;
     }
     return @failures;
+}
+
+sub scan_lun ($session, $lun) {
+    my ($scan) = files("$session->{dir}/device/../scsi_host/*/scan");
+    return write_file($scan, "- - $lun");
+}
+
+sub blacklist_error ($naa) {
+    return "isergate: a blacklist in multipath's configuration hides disk $naa: find it with 'multipathd show blacklist', "
+        . "add an entry of the same kind to blacklist_exceptions, and run 'multipathd reconfigure'\n";
+}
+
+# Lets multipathd map a disk, whatever its find_multipaths is.
+sub register ($naa) {
+    my ($status, $text) = run(qw(multipath -a), "3$naa");
+    return if !$status;
+    my (undef, $verbose) = run(qw(multipath -v3 -a), "3$naa");    # only this level names a blacklist
+    die blacklist_error($naa) if $verbose =~ /$naa: wwid blacklisted/;
+    die "isergate: multipath failed with status $status: $text\n";
 }
 
 sub logout_if_unused ($target) {
@@ -223,7 +304,7 @@ sub add_disk ($attachment, $attached, $transport) {
         remove_disk($stale, $target) or warn "isergate: disk $stale was detached, but is still open\n";
     }
 
-    must_run(qw(multipath -a), "3$naa");
+    register($naa);
     my @failures = login_all($target, $attachment, $transport);
 
     # A new session also becomes a path of the disks that were active before.
@@ -231,10 +312,7 @@ sub add_disk ($attachment, $attached, $transport) {
     my @paths;
     for my $session (sessions($target)) {
         my %has = map { $_->{lun} => 1 } paths($session);
-        if ($session->{up}) {
-            my ($scan) = files("$session->{dir}/device/../scsi_host/*/scan");
-            write_file($scan, "- - $_") for grep { !$has{$_} } @luns;
-        }
+        scan_lun($session, $_) for grep { $session->{up} && !$has{$_} } @luns;
         my $path = first { $_->{lun} == $lun } paths($session);
         die "isergate: LUN $lun of $target is disk '$path->{naa}', not $naa: close the old disk and retry\n"
             if $path && $path->{naa} ne $naa;
@@ -250,6 +328,7 @@ sub add_disk ($attachment, $attached, $transport) {
 }
 
 sub await_map ($naa, @paths) {
+    my $blacklisted;
     my $ready = sub ($round) {
         my @disks = map { m{(\w+)\z}a } map { files("$_->{dir}/block/*") } @paths;
         my $map = map_of($naa);
@@ -257,12 +336,15 @@ sub await_map ($naa, @paths) {
         return 1 if @disks == @paths && !@missing && -b device($naa);
 
         # multipathd adds new devices by itself, but not those left by an interrupted removal.
-        if ($round % 20 == 19) { run(qw(multipathd add path), $_) for @missing }
+        for my $disk ($round % 20 == 19 ? @missing : ()) {
+            my (undef, $reply) = run(qw(multipathd add path), $disk);
+            $blacklisted ||= $reply =~ /blacklisted/;
+        }
         return 0;
     };
-    wait_for(30, $ready)
-        or die "isergate: disk $naa has no complete multipath map: check that multipathd runs and does not blacklist it\n";
-    return;
+    return if wait_for(30, $ready);
+    die blacklist_error($naa) if $blacklisted;
+    die "isergate: disk $naa has no complete multipath map: check that multipathd runs\n";
 }
 
 # Returns the portals of a disk's paths that are down. multipathd cannot grow a map that has any.

@@ -17,9 +17,10 @@ use Time::HiRes ();
 
 use Isergate::Client;
 use Isergate::Host qw(
-    add_disk checked disk_locked down_portals host_file initiator linked_naa locked logout_if_unused
-    map_of read_file remove_disk set_link targets_of write_file
+    add_disk checked disk_locked down_portals fabrics files host_file host_transport initiator linked_naa locked
+    logout_if_unused map_of read_file remove_disk sessions set_link targets_of write_file
 );
+use Isergate::Restore qw(restore_sessions);
 use Isergate::Stream qw(read_size receive_disk send_disk);
 
 my $NEWEST_API = 15;
@@ -29,6 +30,7 @@ my $MIB = 1 << 20;
 my $CALL_SECONDS = 50;
 my $ROLLBACK_SECONDS = 600;
 my $PATH_RETRY_SECONDS = 60;
+my $TRANSPORT_CHECK_SECONDS = 300;
 my $PURGE_SECONDS = 30;
 my $DETACH_SECONDS = 10;
 
@@ -74,7 +76,7 @@ sub properties ($class, @) {
         'isergate-api' => $text->('API addresses of the gateway nodes, as https://HOST:PORT, separated by commas.'),
         'isergate-ca' => $text->('File with the certificate authority of the API.'),
         'isergate-prefix' => $text->('Prefix of the volume names.', pattern => '[A-Za-z0-9][A-Za-z0-9._-]{0,23}'),
-        'isergate-transport' => $text->('Transport of new sessions.', enum => [qw(auto iser tcp)], default => 'auto'),
+        'isergate-transport' => $text->('Transport between the hosts and the gateway.', enum => [qw(auto iser tcp)], default => 'auto'),
         'isergate-ack' => $text->('Persistence level at which new disks acknowledge a write.', @levels),
         'isergate-flush' => $text->('Persistence level at which new disks acknowledge a flush.', @levels),
         'isergate-on-unmet' => $text->('What new disks do when a level cannot be reached.', enum => [qw(block error degrade)]),
@@ -328,7 +330,7 @@ sub used_bytes ($volume) { return bytes(min($volume->{size_bytes}, $volume->{obj
 sub storage_usage ($api, $storeid, $scfg) {
     my $file = host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.usage');
     my ($used) = read_file($file) =~ /\A(\d+)\z/a;
-    return $used if -e $file && abs(time - (stat _)[9]) < $USAGE_CACHE_SECONDS;
+    return $used if is_recent($file, $USAGE_CACHE_SECONDS);
     eval { $used = sum0 map { used_bytes($_) } values volumes($api, $scfg)->%*; 1 } or warn $@;
     write_file($file, $used // '');
     return $used;
@@ -344,19 +346,41 @@ sub status ($class, $storeid, $scfg, @) {
     return (bytes($capacity->{quota_bytes} // $used + $free), $free, 0 + $used, 1);
 }
 
-# pvestatd calls this every few seconds. It adds the paths that an activation had to leave out.
+# pvestatd calls this every few seconds. It adds the paths that an activation had to leave out, and
+# replaces outdated sessions, such as those of a fallback.
 sub activate_storage ($class, $storeid, $scfg, @) {
     my $marker = missing_paths_marker($storeid);
-    return 1 if !-e $marker || abs(time - (stat _)[9]) < $PATH_RETRY_SECONDS;
+    eval { check_transport($storeid, $scfg); 1 } or warn $@;
+    return 1 if !-e $marker || is_recent($marker, $PATH_RETRY_SECONDS);
     my $retry = sub {
         write_file($marker, '');
         my $api = client($storeid, $scfg, 0, $STATUS_SECONDS);
         my %active = map { $_->{target} => $_ } grep { map_of($_->{naa}) } attachments($api, host => initiator());
-        my @failures = map { connect_disk($api, $scfg, attach($api, attached_disk($_))) } values %active;
-        unlink $marker if !@failures;
+        my $unfinished = 0;
+        for my $attachment (map { attach($api, attached_disk($_)) } values %active) {
+            my $may_move = !is_contested($scfg, $attachment->{target});
+            state_transport($storeid, $scfg, $attachment) if $may_move;
+            $unfinished += () = connect_disk($api, $scfg, $attachment);
+            $unfinished += restore_sessions($attachment, transport_setting($scfg), $may_move);
+        }
+        unlink $marker if !$unfinished;
     };
     eval { locked($retry, 0); 1 } or warn $@;
     return 1;
+}
+
+sub is_recent ($file, $seconds) { return -e $file && abs(time - (stat _)[9]) < $seconds }
+
+# Has the sessions reviewed after a change of the option or of the host's RDMA ports. It also does
+# so after an upgrade from a release that wrote no such file.
+sub check_transport ($storeid, $scfg) {
+    my $file = host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.transport');
+    return if is_recent($file, $TRANSPORT_CHECK_SECONDS);
+    my $setting = transport_setting($scfg);
+    my $current = join ' ', $setting, $setting eq 'auto' ? fabrics() : ();
+    write_file(missing_paths_marker($storeid), '') if read_file($file) ne $current && sessions();
+    write_file($file, $current);
+    return;
 }
 
 sub missing_paths_marker ($storeid) { return host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.missing-paths') }
@@ -638,13 +662,47 @@ sub attachments ($api, %filter) {
 
 sub attached_disk ($attachment) { return $attachment->{volume_uuid} . at_snapshot($attachment->{snapshot}) }
 
+sub attachment_url ($disk) { return "/volumes/$disk/attachments/" . escape(initiator()) }
+
 # An attachment is never exclusive, because a live migration activates the disk on a second host.
-sub attach ($api, $disk) { return $api->call(PUT => "/volumes/$disk/attachments/" . escape(initiator()), {}) }
+sub attach ($api, $disk) { return $api->call(PUT => attachment_url($disk), {}) }
+
+sub transport_setting ($scfg) { return $scfg->{'isergate-transport'} // 'auto' }
+
+# Storages with one token share a target and its sessions. Returns whether one with another
+# transport option has an active disk on the target. Neither may then move the sessions.
+sub is_contested ($scfg, $target) {
+    my $all = PVE::Storage::config()->{ids};
+    my @others = grep { $all->{$_}{'isergate-prefix'} && transport_setting($all->{$_}) ne transport_setting($scfg) } keys %$all;
+    my @links = map { files(host_file('/dev/isergate/' . storage_id($_) . '/*')) } @others;
+    return any { $_ eq $target } map { targets_of($_) } map { linked_naa($_) // () } @links;
+}
+
+# Tells the gateway which transport this host is meant to use, and returns it. The choice depends on
+# the portals in the first reply, so it takes a second request. Gateways up to 0.6.0 refuse it.
+sub state_transport ($storeid, $scfg, $attachment) {
+    my $transport = host_transport($attachment, transport_setting($scfg));
+    my $api = client($storeid, $scfg, 0, $STATUS_SECONDS);
+    my (undef, $error) = $api->request(PUT => attachment_url(attached_disk($attachment)), { transport => $transport });
+    warn "isergate: cannot report this host's transport to the gateway: $error->{message}\n"
+        if $error && ($error->{code} // '') !~ /\A(?:invalid|forbidden)\z/;
+    return $transport;
+}
+
+# Reports the host's transport to the gateway, and paths on the other one to the task.
+sub report_transport ($storeid, $scfg, $volname, $attachment) {
+    return if is_contested($scfg, $attachment->{target});
+    my $transport = state_transport($storeid, $scfg, $attachment);
+    my @wrong = grep { $_->{transport} ne $transport } sessions($attachment->{target});
+    warn "isergate: $volname uses $_->{transport} instead of $transport at $_->{portal}, which will be retried\n" for @wrong;
+    write_file(missing_paths_marker($storeid), '') if @wrong;
+    return;
+}
 
 # Returns the reasons for any missing paths. Call it under the host's lock: a list of attachments from
 # before the lock could lack a disk that was activated since, whose devices would be removed.
 sub connect_disk ($api, $scfg, $attachment) {
-    return add_disk($attachment, [attachments($api, host => initiator())], $scfg->{'isergate-transport'} // 'auto');
+    return add_disk($attachment, [attachments($api, host => initiator())], transport_setting($scfg));
 }
 
 # Waits until a snapshot is in the bucket, from which the gateway serves it.
@@ -685,6 +743,7 @@ sub activate_volume ($class, $storeid, $scfg, $volname, $snapname = undef, @) {
             write_file(missing_paths_marker($storeid), '') if @failures;
             set_link($link, $attachment->{naa});
         });
+        report_transport($storeid, $scfg, $volname, $attachment);
     });
 
     # Ownership never stops a guest: a rebuilt cluster must be able to start those of the lost one.
