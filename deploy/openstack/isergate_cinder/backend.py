@@ -194,7 +194,7 @@ class Backend:
 
         os-brick uses one transport for all paths. That is TCP unless an online portal serves the host's fabric.
         """
-        reply = self._api.call("PUT", f"/volumes/{self._find(volume)['uuid']}/attachments/{quote(initiator, safe='')}", {})
+        reply = self._put_attachment(volume, initiator, "iser" if iser else "tcp")
         shared = [portal for portal in reply["portals"] if _serves_iser(portal, fabric)]
         iser = iser and any(portal["online"] for portal in shared)
         usable = shared if iser else [portal for portal in reply["portals"] if "tcp" in portal["transports"]]
@@ -214,6 +214,17 @@ class Backend:
         if chap := reply.get("chap"):
             data.update(auth_method="CHAP", auth_username=chap["user"], auth_password=chap["secret"])
         return {"driver_volume_type": "iser" if iser else "iscsi", "data": data}
+
+    def _put_attachment(self, volume: str, initiator: str, transport: str) -> Any:
+        """State the transport that the host is meant to use, so that the gateway reports paths on the other one."""
+        path = f"/volumes/{self._find(volume)['uuid']}/attachments/{quote(initiator, safe='')}"
+        try:
+            return self._api.call("PUT", path, {"transport": transport})
+        except GatewayError as error:
+            if error.code not in ("invalid", "forbidden"):
+                raise
+        # Gateways up to 0.6.0 refuse the field. Any other refusal comes again without it.
+        return self._api.call("PUT", path, {})
 
     def detach(self, volume: str, initiator: str | None) -> None:
         """Detach one host, or all. On return they can no longer write."""

@@ -176,6 +176,13 @@ class IsergateDriver(driver.ISCSIDriver):
         fabric = next((fabric for pattern, _, fabric in self._iser_hosts if fnmatch.fnmatchcase(host, pattern)), None)
         with self._gateway() as gateway:
             connection = gateway.attach(volume.name_id, connector["initiator"], fabric is not None, fabric or "")
+        if fabric is not None and connection["driver_volume_type"] != "iser":
+            LOG.warning(
+                "Host %s attaches volume %s over TCP, because no online portal offers iSER on its fabric. "
+                "It keeps TCP until all of its volumes are detached: correct the portals or isergate_iser_hosts, then migrate its instances",
+                host,
+                volume.id,
+            )
         connection["data"]["volume_id"] = volume.id
         return connection
 

@@ -132,6 +132,21 @@ class BackendTest(unittest.TestCase):
         for fabric, want in {"iwarp": "iser", "roce": "iscsi", "infiniband": "iscsi"}.items():
             self.assertEqual(self.backend.attach(VOLUME, HOST, True, fabric)["driver_volume_type"], want)
 
+    def test_stated_transport(self) -> None:
+        self.backend.create(VOLUME, 1, {})
+        with mock.patch.object(self.api, "call", wraps=self.api.call) as call:
+            self.backend.attach(VOLUME, HOST, True, "roce")  # it falls back to TCP
+            self.backend.attach(VOLUME, OTHER_HOST, False)
+        self.assertEqual([c.args[2] for c in call.call_args_list if c.args[0] == "PUT"], [{"transport": "iser"}, {"transport": "tcp"}])
+
+    def test_gateway_without_transports(self) -> None:
+        def call(method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:
+            return Client.call(self.api, method, path, {"unknown": "tcp"} if body and "transport" in body else body)
+
+        self.backend.create(VOLUME, 1, {})
+        with mock.patch.object(self.api, "call", call):
+            self.assertEqual(self.backend.attach(VOLUME, HOST, True)["driver_volume_type"], "iser")
+
     def settings(self, volume: str) -> list[Any]:
         found = self.volume(volume)
         return [found["policy"]["flush"], found.get("limits", {}).get("max_iops"), found.get("history", {}).get("seconds"), found["labels"]]

@@ -42,6 +42,12 @@ class DriverTest(unittest.TestCase):
         self.volume.save()
         self.assertTrue(self.is_kept(self.volume))
 
+    def test_fallback_is_logged(self) -> None:
+        for host, warnings in {"roce": 1, "iser": 0, "unlisted": 0}.items():
+            with mock.patch("isergate_cinder.driver.LOG") as log:
+                self.driver.initialize_connection(self.volume, {"host": host, "initiator": "iqn.2004-10.com.example:direct"})
+            self.assertEqual(log.warning.call_count, warnings, host)
+
     def test_exhausted_image(self) -> None:
         with mock.patch.object(Client, "call", side_effect=GatewayError("100% of the clones", "conflict", "limit_reached")):
             with self.assertRaisesRegex(exception.SnapshotLimitReached, "100% of the clones"):
