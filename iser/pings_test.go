@@ -77,7 +77,7 @@ func (l slowBatchLanding) Submit(_ bool, ready func(reached bool)) scsi.Batch {
 
 func TestPingsWhileACommitStarts(t *testing.T) {
 	m := &slowBatches{starting: make(chan struct{}), open: make(chan struct{})}
-	r := newRig(t, func(r *rig, _ *iscsi.Options, _ *iser.Options) { m.Medium, r.unit = r.unit, m })
+	r := newRig(t, func(r *rig, _ *iscsi.Options, _ *iser.Options) { m.Medium, r.unit = r.medium, m })
 	c := r.ready(dialing{})
 	write := c.command(write16(0, 8), 0, pattern(1, 4096), 4096)
 	<-m.starting

@@ -50,7 +50,6 @@ func TestScanOfANodeWithoutQuorum(t *testing.T) {
 				NoError(t, d.Session.Reconnect(cut))
 				before := rescan(t, d)
 
-				// The first command is in flight when the connection to the owner ends.
 				cut.Isolate(true)
 				if got := rescan(t, d); got.bytes != small || got.readOnly {
 					t.Fatalf("the scan found %+v", got)
