@@ -188,7 +188,7 @@ func (o *op) appendReplicated() (_ LSN, err error) {
 func (o *op) Journal(epoch uint64, lsn LSN, mark uint64, mayLead bool) (lead journal.Lead, err error) {
 	v, w := o.v, o.waiter
 	o.entry.Epoch, o.entry.LSN, o.mark = epoch, uint64(lsn), mark
-	o.entry.CommitLag = commitLag(lsn, LSN(v.commitPoint.Load()))
+	o.entry.CommitLag = commitLag(lsn, v.journaledCommitPoint())
 	var stopped error
 	err = v.e.extended(func() (err error) {
 		v.mu.Lock()

@@ -51,7 +51,7 @@ type Record struct {
 	Epoch, LSN   uint64
 	Kind         Kind
 	Flags        uint8  // the engine's
-	CommitLag    uint32 // the engine's; not part of Digest, and 0 in records of releases up to 0.6.0
+	CommitLag    uint32 // the engine's; not part of Digest, and 0 below format level 8
 	Offset       uint64
 	Length       uint64 // bytes of the volume
 	PayloadBytes uint32

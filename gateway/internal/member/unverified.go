@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/cluster/replication"
 )
 
@@ -130,9 +131,11 @@ func (w *lossWatch) judgeCuts() {
 
 // report opens writes_lost if there is evidence that one of the starts has lost acknowledged writes.
 // Otherwise it warns: an ordinary power cut also leaves records that only one node has, and a node
-// cannot tell them from the last writes that were acknowledged.
+// cannot tell them from the last writes that were acknowledged. Below format level 8 no journal
+// has such evidence, so its absence proves nothing.
 func (w *lossWatch) report(cut replication.Cut, starts []replication.UnverifiedStart) {
-	v := w.m.Raft.State().Volume(w.volume)
+	state := w.m.Raft.State()
+	v := state.Volume(w.volume)
 	if v == nil {
 		return
 	}
@@ -149,6 +152,10 @@ func (w *lossWatch) report(cut replication.Cut, starts []replication.UnverifiedS
 	}
 	if v.Policy.Effective(v.WriteThrough).Ack == cache.Memory {
 		w.local.ReportCut(describe(starts[0]) + ": they were acknowledged at memory")
+		return
+	}
+	if state.Level < meta.LevelFormat8 {
+		w.local.ReportCut(describe(starts[0]) + ": they may have been acknowledged, which a journal records only from format level 8")
 		return
 	}
 	w.m.opt.Events.Emit("warning", "unconfirmed_writes_discarded", w.volume, describe(starts[0])+

@@ -128,19 +128,21 @@ func TestLostWritesNeedEvidence(t *testing.T) {
 		idle         time.Duration // before the power cut
 		ownerIsAhead bool          // otherwise the owner is set back
 		restart      bool          // the absent node restarts once more before it meets the others
+		level        int           // of the formats; 0 is the newest
 		critical     bool
 	}{
 		{name: "the last write is in doubt", ack: "quorum", writes: 1},
 		{name: "a later write shows the commit", ack: "quorum", writes: 2, critical: true},
 		{name: "the owner knows of the commit", ack: "quorum", writes: 2, ownerIsAhead: true, restart: true, critical: true},
 		{name: "an idle owner records the commit", ack: "quorum", writes: 1, idle: 2 * time.Second, ownerIsAhead: true, critical: true},
+		{name: "level 7 has no evidence", ack: "quorum", writes: 2, level: 7, critical: true},
 		{name: "a write at memory needs no commit", ack: "memory", writes: 1, critical: true},
 		{name: "a takeover at local reports by itself", ack: "local", writes: 1, ownerIsAhead: true, critical: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			RunWorld(t, 1, func(w *SimWorld) {
 				t := w.T
-				site := w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3})
+				site := w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Level: c.level})
 				setBack, ahead, lagging := site.Nodes[0], site.Nodes[1], site.Nodes[2]
 				if c.ownerIsAhead {
 					setBack, ahead = ahead, setBack
@@ -174,6 +176,9 @@ func TestLostWritesNeedEvidence(t *testing.T) {
 				err := site.Reports("writes_lost", "v")
 				if (err == nil) != c.critical {
 					t.Fatalf("want writes_lost: %t, got: %v\n%s", c.critical, err, w.Logs())
+				}
+				if c.level == 7 && strings.Contains(w.Logs(), "they were committed") {
+					t.Fatalf("the journal has a commit point:\n%s", w.Logs())
 				}
 				warned := countEvents(site, discardedEvent) == 1 && strings.Contains(w.Logs(), "started from a snapshot or backup")
 				if !c.critical && !warned {
