@@ -90,6 +90,8 @@ type Status struct {
 	RDMA []RDMALink `json:"rdma,omitempty"`
 	// UpgradePending means that the features which need a new format wait for FinalizeUpgrade.
 	UpgradePending bool `json:"upgrade_pending,omitempty"`
+	// FormatLevel is the finalized one. It is 0 before the first finalization, and before release 0.7.0.
+	FormatLevel int `json:"format_level,omitempty"`
 	// EncryptsByDefault is encryption.default, and EncryptedVolumes counts those of the whole site.
 	EncryptsByDefault bool `json:"encrypts_by_default,omitempty"`
 	EncryptedVolumes  int  `json:"encrypted_volumes,omitempty"`

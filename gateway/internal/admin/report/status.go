@@ -86,6 +86,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 		RDMA:    a.opt.Frontend.RDMALinks(),
 		Portals: a.opt.Frontend.Portals(), Open: a.opt.Config.Open, OpenTargets: []string{}, VolumeStates: map[string]int{}, ContractUnmet: []string{}, WritersSlowed: []string{}, BucketUnreachable: []string{},
 		Sessions: a.opt.Frontend.SessionsOf(""), Buckets: a.opt.Buckets.WithThrottling(a.opt.Buckets.InUse(state)), UpgradePending: state.UpgradePending(),
+		FormatLevel: int(state.Level),
 	}
 	if out.Bucket.URL != a.opt.Buckets.Main {
 		out.Bucket.Configured = a.opt.Buckets.Main

@@ -2,7 +2,7 @@
 import { call, messageOf, url } from "./api";
 import { Attach, attach, Attached, chosenHost, HostField } from "./attach";
 import { EncryptionField, encryptionOf } from "./encryption";
-import { parseLabels, upgradePending } from "./fleet";
+import { awaitsUpgrade, parseLabels } from "./fleet";
 import { Action, Field, Lines, Select, SizeField, sizeOf, type Progress, type Values } from "./form";
 import { bytes } from "./format";
 import { ExportImage } from "./images";
@@ -128,7 +128,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
       >
         <SizeField label="New size" required hint={`Now ${bytes(v.size_bytes)}. A volume can only grow.`} />
       </Action>
-      {!upgradePending(overview) && <Revert volume={v} />}
+      {!awaitsUpgrade("revert", overview) && <Revert volume={v} />}
       <Rename volume={v} />
       <ExportImage name={v.name} size={v.size_bytes} />
       <Protect volume={v} />

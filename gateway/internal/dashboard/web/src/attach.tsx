@@ -1,7 +1,7 @@
 // Attaching volumes to hosts, and what to run on a host afterwards.
 import { useContext, useEffect, useState } from "preact/hooks";
 import { call, messageOf } from "./api";
-import { hostOfMapping, upgradePending } from "./fleet";
+import { awaitsUpgrade, hostOfMapping } from "./fleet";
 import { Action, Dialog, Field, mayChange, Select, type Progress, type Values } from "./form";
 import { usePoll, type Live } from "./live";
 import { clientKinds } from "./pages/connect";
@@ -43,7 +43,9 @@ export function HostField({ optional }: { optional?: boolean }) {
       {hosts.error && <Notice>Cannot list the hosts: {hosts.error}</Notice>}
       {chosen === newHost && (
         <>
-          {!upgradePending(site) && <Field label="Host name" name="host_name" required placeholder="web1" />}
+          {!awaitsUpgrade("hostNames", site) && (
+            <Field label="Host name" name="host_name" required placeholder="web1" />
+          )}
           <InitiatorField />
         </>
       )}
@@ -59,7 +61,9 @@ export async function chosenHost(value: Values): Promise<string> {
   return name || initiator;
 }
 
-const { multipath, ...otherKinds } = clientKinds;
+// A request for linux-iser stores the host's transport, which a look at the commands must not do.
+const { multipath, ...allOthers } = clientKinds;
+const otherKinds = Object.fromEntries(Object.entries(allOthers).filter(([kind]) => kind !== "linux-iser"));
 
 /** The commands that connect a host to all its disks. */
 function HostCommands({ host }: { host: string }) {
@@ -84,6 +88,7 @@ function HostCommands({ host }: { host: string }) {
         onChange={setKind}
       />
       <p>Run this on {host} as an administrator. It contains the host's CHAP secret.</p>
+      {script.data?.warning && <Notice>Note: {script.data.warning}.</Notice>}
       <Loaded from={script}>{({ text }) => <Commands text={text} />}</Loaded>
       {kind === "multipath" && !host.includes(":") && (
         <p>

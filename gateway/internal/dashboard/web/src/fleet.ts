@@ -34,8 +34,11 @@ export const unknownLosses = (s: Standby) =>
 export const nodeName = (o: Pick<Overview, "nodes">, id?: string) =>
   o.nodes.find((n) => n.id === id)?.name || shortID(id);
 
-/** Host names and reverts are available once the upgrade is finalized. */
-export const upgradePending = (o?: Overview) => !!o?.nodes.some((n) => n.status?.upgrade_pending);
+const formatLevels = { hostNames: 6, revert: 6, transports: 8 };
+
+/** Whether a feature needs a format level that the site has not finalized. */
+export const awaitsUpgrade = (feature: keyof typeof formatLevels, o?: Overview) =>
+  !!o?.nodes.some((n) => n.self && n.status && (n.status.format_level ?? 0) < formatLevels[feature]);
 
 /** A property that volumes can be filtered by. */
 export interface Facet {

@@ -1,7 +1,7 @@
 // A volume's history: the window as a timeline, and restores to a time in it.
 import { useContext, useState } from "preact/hooks";
 import { call } from "./api";
-import { upgradePending } from "./fleet";
+import { awaitsUpgrade } from "./fleet";
 import { Action, Field, mayChange, TimeField, timeOf, type Progress, type Values } from "./form";
 import { bytes, duration, timestamp } from "./format";
 import { usePoll } from "./live";
@@ -35,7 +35,7 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
   const chosen = (value: Values) => timeOf(value, at);
   const asOf = (result: Volume) => <time>{result.as_of && timestamp(result.as_of)}</time>;
   const time = <TimeField initial={at} />;
-  const mayRevert = !upgradePending(useContext(Site));
+  const mayRevert = !awaitsUpgrade("revert", useContext(Site));
   async function clone(value: Values, { show }: Progress) {
     const made = await call(
       "POST /v1/volumes/{name}/clone",

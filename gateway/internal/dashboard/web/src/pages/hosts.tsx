@@ -2,11 +2,11 @@ import { useState } from "preact/hooks";
 import { RefusedLogins } from "../access";
 import { call, url } from "../api";
 import { ConnectHost, InitiatorField } from "../attach";
-import { iops, sorted, throughput, type SortKeys } from "../fleet";
-import { Action, Field, mayChange, type Values } from "../form";
+import { awaitsUpgrade, iops, sorted, throughput, type SortKeys } from "../fleet";
+import { Action, Field, mayChange, Select, type Values } from "../form";
 import { bytes, compact, number } from "../format";
 import { usePoll } from "../live";
-import { connection } from "../paths";
+import { connection, transportNames, transportOf } from "../paths";
 import type { Host, Overview } from "../types";
 import { Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
 
@@ -21,7 +21,11 @@ const figures = ["IOPS", "Throughput"];
 const firstOrder = (column: string) => (figures.includes(column) ? `-${column}` : column);
 
 const nameHost = (value: Values, initiator: string, rename: boolean) =>
-  call("PUT /v1/hosts/{host}", { host: value("name").trim() }, { initiator, rename });
+  call(
+    "PUT /v1/hosts/{host}",
+    { host: value("name").trim() },
+    { initiator, rename, transport: value("transport") || undefined },
+  );
 
 const AddHost = ({ overview: o }: { overview: Overview }) => (
   <Action
@@ -31,13 +35,35 @@ const AddHost = ({ overview: o }: { overview: Overview }) => (
   >
     <Field label="Name" name="name" required placeholder="web1" />
     <InitiatorField suggestions={[...new Set(o.refused_logins.map((r) => r.initiator))]} />
+    {!awaitsUpgrade("transports", o) && (
+      <Select label="Transport" name="transport" options={{ "": "Not stated", ...transportNames }} />
+    )}
     <p>The host has no access until you attach a volume to it.</p>
   </Action>
 );
 
-const HostActions = ({ host: h }: { host: Host }) => (
+const SetTransport = ({ host: h }: { host: Host }) => (
+  <Action
+    label="Set transport"
+    title={`Set the transport of ${h.name ?? h.initiator}`}
+    submit={(value) =>
+      call("PATCH /v1/hosts/{host}", { host: h.name ?? h.initiator }, { transport: value("transport") })
+    }
+  >
+    <Select
+      label="Transport"
+      name="transport"
+      initial={h.transport ?? "none"}
+      options={{ none: "Not stated", ...transportNames }}
+    />
+    <p>To move the host's paths, then choose Connect and run the script there.</p>
+  </Action>
+);
+
+const HostActions = ({ host: h, overview }: { host: Host; overview: Overview }) => (
   <div class="actions">
     {h.volumes.length > 0 && <ConnectHost host={h.name ?? h.initiator} />}
+    {!awaitsUpgrade("transports", overview) && <SetTransport host={h} />}
     <Action label={h.name ? "Rename" : "Set name"} submit={(value) => nameHost(value, h.initiator, true)}>
       <Field
         label="Name"
@@ -66,6 +92,17 @@ function Connection({ host }: { host: Host }) {
     <>
       <Status tone={tone} title={title} />
       {detail && <small>{detail}</small>}
+    </>
+  );
+}
+
+function Transport({ host }: { host: Host }) {
+  const transport = transportOf(host);
+  if (!transport) return <span class="muted">Not stated</span>;
+  return (
+    <>
+      {transportNames[transport]}
+      {!host.transport && <small>Not stated</small>}
     </>
   );
 }
@@ -137,10 +174,11 @@ export function HostsPage({ overview }: { overview: Overview }) {
                     </>
                   ),
                   Status: (h) => <Connection host={h} />,
+                  Transport: (h) => <Transport host={h} />,
                   IOPS: (h) => compact(iops(h.load)),
                   Throughput: (h) => `${bytes(throughput(h.load))}/s`,
                   Volumes: (h) => <Disks host={h} />,
-                  Actions: mayChange() && ((h) => <HostActions host={h} />),
+                  Actions: mayChange() && ((h) => <HostActions host={h} overview={overview} />),
                 }}
               />
             )}

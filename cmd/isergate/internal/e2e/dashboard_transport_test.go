@@ -1,0 +1,27 @@
+package e2e
+
+import (
+	"testing"
+
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/initiator"
+)
+
+// TestDashboardTransport provides web/test/transport.test.ts with a gateway and a connected host.
+func TestDashboardTransport(t *testing.T) {
+	t.Parallel()
+	needBrowser(t)
+	g := newGateway(t, "--dashboard", "127.0.0.1:0").start()
+	g.run("host", "add", "db1", "iqn.2026-11.com.example:app")
+	g.run("volume", "create", "db", "--size", "1MiB")
+	var a api.Attachment
+	g.json(&a, "volume", "attach", "db", "db1")
+	o := g.options(overTCP, a.Host, a.Target)
+	o.CHAP = &initiator.CHAP{User: a.CHAP.User, Secret: a.CHAP.Secret}
+	session, err := initiator.Dial(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer session.Kill()
+	startScript(t, "transport.test.ts").serve(func(string, string) string { return g.run("dashboard") })
+}
