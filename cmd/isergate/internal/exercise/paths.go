@@ -3,6 +3,7 @@ package exercise
 import (
 	"context"
 	"errors"
+	"net"
 	"slices"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -50,10 +51,29 @@ func pathsOf(n api.NodeOverview, offered []api.Path) (paths []path, others []api
 		}
 		if provider == config.ProviderVerbs || slices.ContainsFunc(p.Fabrics, func(f string) bool { return f != verbs.IWARP }) ||
 			slices.ContainsFunc(links, func(l api.RDMALink) bool { return l.Address == p.Address }) {
-			paths = append(paths, path{p.Address, overVerbs})
+			paths = append(paths, path{onAdapter(p.Address, links), overVerbs})
 		}
 	}
 	return paths, others
+}
+
+// onAdapter replaces an address that resolves to loopback, which no adapter serves, with the portal's
+// address on an adapter. A node may offer its host name, which on the node itself often resolves so.
+func onAdapter(address string, links []api.RDMALink) string {
+	if len(links) == 0 {
+		return address
+	}
+	offered, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil || !offered.IP.IsLoopback() {
+		return address
+	}
+	for _, l := range links {
+		served, err := net.ResolveTCPAddr("tcp", l.Address)
+		if err == nil && l.Error == "" && served.Port == offered.Port {
+			return l.Address
+		}
+	}
+	return address
 }
 
 // login opens the scratch volume over exactly that path, whichever node owns it. Over iSER, each
