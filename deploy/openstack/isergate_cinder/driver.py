@@ -179,7 +179,7 @@ class IsergateDriver(driver.ISCSIDriver):
         if fabric is not None and connection["driver_volume_type"] != "iser":
             LOG.warning(
                 "Host %s attaches volume %s over TCP, because no online portal offers iSER on its fabric. "
-                "It keeps TCP until all of its volumes are detached: correct the portals or isergate_iser_hosts, then migrate its instances",
+                "It keeps TCP until its last volume is detached: correct the portals or isergate_iser_hosts, then migrate its instances",
                 host,
                 volume.id,
             )
