@@ -378,7 +378,8 @@ sub check_transport ($storeid, $scfg) {
     return if is_recent($file, $TRANSPORT_CHECK_SECONDS);
     my $setting = transport_setting($scfg);
     my $current = join ' ', $setting, $setting eq 'auto' ? fabrics() : ();
-    write_file(missing_paths_marker($storeid), '') if read_file($file) ne $current && sessions();
+    my $marker = missing_paths_marker($storeid);
+    write_file($marker, '') if !-e $marker && read_file($file) ne $current && sessions();
     write_file($file, $current);
     return;
 }
