@@ -97,7 +97,7 @@ sub under_load ($device, $code) {
         . 'dd if=$0 bs=64k skip=16 count=1 iflag=direct status=none | cmp - /run/block; n=$((n + 1)); sleep 0.2; done; echo $n';
     unlink '/run/stop';
     local %ENV = (PATH => '/usr/bin:/bin');
-    open my $writer, '-|', 'sh', '-ec', $script, $device or die "sh: $!";    ## no critic (RequireBriefOpen)
+    open my $writer, '-|', 'bash', '-ec', $script, $device or die "bash: $!";    ## no critic (RequireBriefOpen)
     $code->();
     write_file('/run/stop', '');
     my $rounds = readline($writer) // 0;

@@ -111,7 +111,7 @@ func TestHostBlacklists(t *testing.T) {
 	r := newHostRig(t)
 	blacklist := func(entry string) {
 		check(t, os.WriteFile("/etc/multipath.conf", []byte("blacklist {\n"+entry+"\n}\n"), 0o644))
-		r.shell(`multipathd reconfigure; until_true 60 sh -c "multipathd show daemon | grep -E 'idle|running'"`)
+		r.shell(`multipathd reconfigure; until_true 60 bash -c "multipathd show daemon | grep -E 'idle|running'"`)
 	}
 	defer r.shell("rm /etc/multipath.conf; multipathd reconfigure")
 	d := r.disk(request("disk", mib, block(single)))
