@@ -24,6 +24,7 @@ async function setTransport(name: string) {
 
 async function reportWrongPath() {
   await page.goto(await ask("link"));
+  await see("main", "Recent events"); // the login ends by opening the overview
   await visit("hosts");
   await see("tr", /db1.*Connected, 1 path.*TCPNot stated/);
   await setTransport("iSER");
