@@ -86,7 +86,7 @@ func runScript(t *testing.T, s Setup, changes map[string]string, broken string) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	relative := strings.NewReplacer("/etc/", "etc/", "/dev/disk/", "dev/disk/", "/sys/", "sys/", "/run/", "run/", "/lib/", "lib/", "has mpathconf", "false")
+	relative := strings.NewReplacer("/etc/", "etc/", "/dev/disk/", "dev/disk/", "/sys/", "sys/", "/run/", "run/", "/var/", "var/", "/lib/", "lib/", "has mpathconf", "false")
 	cmd := exec.Command("sh")
 	cmd.Dir, cmd.Stdin = dir, strings.NewReader("broken="+shell(broken)+stubs+relative.Replace(text))
 	said, err := cmd.CombinedOutput()

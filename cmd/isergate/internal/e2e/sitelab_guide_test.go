@@ -35,6 +35,7 @@ func TestProductionGuideIsShort(t *testing.T) {
 func TestSiteLabProductionGuide(t *testing.T) {
 	l := newSiteLab(t, "gw1", "gw2", "gw3", "mon", "dr", "db1")
 	l.witness = "gw3"
+	l.addSoftwareAdapter()
 	page := fileText(t, repoRoot+"/docs/"+guidePage)
 	l.run("mon", "apt install prometheus")
 	l.write("mon", "/etc/prometheus/prometheus.yml", fenced(page, "yaml")[0])

@@ -12,34 +12,44 @@ import (
 // A PostgreSQL server commits on the site's disk through every fault. Each subtest leaves the site whole.
 // Apart from shutting it down, the tests of reboots and power cuts only read on the host.
 func TestSiteLabHostKeepsItsDisks(t *testing.T) {
-	l := newSiteLab(t, "gw1", "gw2", "gw3", "mon", "db1")
-	for _, heading := range []string{"Install the nodes", "Mount the first disk", "Keep history"} {
-		l.follow(guidePage, heading)
-	}
-	l.startDatabase()
-	for _, c := range []struct {
-		name string
-		run  func(*siteLab)
-	}{
+	runOnDatabaseSite(t, []labStep{
 		{"the host boots during maintenance, and the nodes reboot in turn", (*siteLab).rollingReboot},
 		{"everything loses power, and the host starts first", (*siteLab).powerCut},
 		{"only the site loses power, and the bucket returns last", (*siteLab).sitePowerCut},
 		{"a disk grows and is reverted beside the database", (*siteLab).growAndRevert},
 		{"the host logs in where its volume is not served", (*siteLab).loginWithoutOwner},
 		{"the script repairs a host", (*siteLab).repairHost},
-	} {
+	})
+}
+
+type labStep struct {
+	name string
+	run  func(*siteLab)
+}
+
+// runOnDatabaseSite sets up the guide's site, with PostgreSQL on a host that uses iSER. After each step, the site must
+// be healthy, and the database must have all acknowledged commits.
+func runOnDatabaseSite(t *testing.T, steps []labStep) {
+	l := newSiteLab(t, "gw1", "gw2", "gw3", "mon", "db1")
+	l.addSoftwareAdapter()
+	for _, heading := range setUpSections {
+		l.follow(guidePage, heading)
+	}
+	l.startDatabase()
+	for _, c := range steps {
 		ok := t.Run(c.name, func(t *testing.T) {
 			l := l.on(t)
 			c.run(l)
 			l.run("gw1", "isergate status --wait 10min --check")
 			l.awaitPaths("gw1", 3)
+			l.checkTransport("iser")
 			l.checkDatabase()
 		})
 		if !ok {
 			return
 		}
 	}
-	l.run("db1", "runuser -u postgres -- /usr/lib/postgresql/15/bin/pg_amcheck --install-missing --heapallindexed -d postgres")
+	l.run("db1", "runuser -u postgres -- /usr/lib/postgresql/17/bin/pg_amcheck --install-missing --heapallindexed -d postgres")
 }
 
 // labClient runs on mon, which never loses power. It prints each row after its commit was acknowledged.
@@ -53,10 +63,10 @@ done`
 func (l *siteLab) startDatabase() {
 	l.follow("hosts/attaching.md", "Reboots and power cuts")
 	l.run("db1", `
-pg_createcluster 15 main --datadir /srv/db/postgresql -o "listen_addresses=*" -- --data-checksums
-echo 'host all all 10.0.0.12/32 trust' >>/etc/postgresql/15/main/pg_hba.conf
-systemctl start postgresql@15-main
-runuser -u postgres -- psql -c 'CREATE TABLE commits (id uuid PRIMARY KEY DEFAULT gen_random_uuid())'
+pg_createcluster 17 main --datadir /srv/db/postgresql -o "listen_addresses=*" -- --data-checksums
+echo 'host all all 10.0.0.12/32 trust' >>/etc/postgresql/17/main/pg_hba.conf
+systemctl start postgresql@17-main
+runuser -u postgres -- psql -c 'CREATE TABLE commits (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), at timestamptz DEFAULT clock_timestamp())'
 sync`)
 	l.write("mon", "/root/client", labClient)
 	l.run("mon", "touch acknowledged errors; systemd-run bash /root/client")
@@ -176,6 +186,8 @@ func (l *siteLab) growAndRevert() {
 		l.awaitPaths("gw1", 3)
 		l.run("db1", "[ $(df -m --output=size /srv/files | tail -1) -gt 200 ]")
 
+		const luns = "ls /sys/class/scsi_disk | cut -d: -f4 | sort -u"
+		before := l.run("db1", luns)
 		l.run("gw1", "isergate snapshot create files s")
 		l.run("db1", "echo late >/srv/files/state")
 		steps := l.refused("gw1", "isergate volume revert files@s")
@@ -187,15 +199,19 @@ func (l *siteLab) growAndRevert() {
 		steps = l.refused("gw1", "isergate volume revert files@"+undo)
 		l.run("db1", "echo cached >/srv/files/state")
 		l.run("gw1", "isergate volume detach files db1; isergate volume revert files@"+undo+"; isergate volume attach files db1")
+		l.run("db1", "iscsiadm -m node -p 10.0.0.2 --logout; iscsiadm -m node -p 10.0.0.2 --login; udevadm settle") // nor through a new path
 		mentions(l.t, l.refused("gw1", "isergate host connect db1 | ssh root@db1 sh"), "is still in use")
 		l.run("db1", "umount /srv/files")
 		l.followPrinted("gw1", steps[strings.Index(steps, "  isergate host connect"):])
 		l.run("db1", "grep late /srv/files/state; umount /srv/files; e2fsck -fn $(findmnt --fstab -no SOURCE /srv/files)")
+		if after := l.run("db1", luns); after != before {
+			l.t.Errorf("the LUNs have changed from %q to %q", before, after)
+		}
 	})
 }
 
-// Linux gives up on a disk's size after some minutes. That happens while a slow site still takes volumes over.
-// Here a node cannot reach the owner, while both keep their leases through the leader.
+// Linux gives a disk the size 0 if it cannot read the real one, and open-iscsi reads it again after each login.
+// Here a node cannot reach the owner, while both keep their leases through the leader. Then it loses its quorum.
 func (l *siteLab) loginWithoutOwner() {
 	followers := strings.Fields(l.run("gw1", "isergate cluster list | awk '/ voter / { print $1 }'"))
 	owner, node := followers[0], followers[1]
@@ -204,9 +220,20 @@ func (l *siteLab) loginWithoutOwner() {
 		l.run("db1", "portal="+labMachines[node]+`
 iscsiadm -m node -p $portal --logout
 systemctl restart $(cd /etc/systemd/system/multi-user.target.wants; echo isergate-login@*-$portal:*)`)
-		l.until("db1", "dmesg | grep ' 0 512-byte logical blocks'")
+		l.until("db1", "grep -vx 0 /sys/class/iscsi_session/$(ls -v /sys/class/iscsi_session | tail -1)/device/target*/*:0/block/*/size")
 		l.run(node, "ip route delete blackhole "+labMachines[owner])
-		l.until("db1", "if grep -x 0 /sys/block/sd*/size; then false; fi")
+		l.awaitPaths(node, 3)
+
+		for _, gateway := range []string{"gw1", "gw2", "gw3"} {
+			l.run(gateway, "systemctl kill -s STOP isergate")
+		}
+		l.until("db1", "! grep -q LOGGED_IN /sys/class/iscsi_session/*/state")
+		l.run("gw1", "systemctl kill -s CONT isergate")
+		<-time.After(90 * time.Second)
+		l.run("gw2", "systemctl kill -s CONT isergate")
+		l.run("gw3", "systemctl kill -s CONT isergate")
+		l.awaitPaths(node, 3)
+		l.run("db1", "if dmesg | grep ' 0 512-byte logical blocks'; then false; fi")
 	})
 }
 
