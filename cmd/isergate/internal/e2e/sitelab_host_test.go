@@ -126,7 +126,7 @@ func (l *siteLab) rollingReboot() {
 		l.run("db1", "systemctl is-active open-iscsi")         // or it would not log out at shutdown
 		l.boot("gw3")
 		l.run("gw1", "isergate cluster resume gw3")
-		for _, node := range []string{"gw1", "gw2", "gw3"} {
+		for _, node := range labServers {
 			l.run(node, "isergate status --wait 10min --check\nisergate cluster maintain "+node+" --for 1h --wait 10min")
 			l.shutDown(node)
 			l.boot(node)
@@ -224,7 +224,7 @@ systemctl restart $(cd /etc/systemd/system/multi-user.target.wants; echo isergat
 		l.run(node, "ip route delete blackhole "+labMachines[owner])
 		l.awaitPaths(node, 3)
 
-		for _, gateway := range []string{"gw1", "gw2", "gw3"} {
+		for _, gateway := range labServers {
 			l.run(gateway, "systemctl kill -s STOP isergate")
 		}
 		l.until("db1", "! grep -q LOGGED_IN /sys/class/iscsi_session/*/state")

@@ -37,19 +37,21 @@ iscsiadm -m session
 [ "$(iscsiadm -m node -o show | sed -n 's/^iface.transport_name = //p' | uniq -c | xargs)" = "3 $transport" ]`)
 }
 
+var labServers = []string{"gw1", "gw2", "gw3"}
+
 const longestHostPause = 6 * time.Second
 
 // failOwners freezes and kills each node while it owns the database's volume, and logs the gaps between commits.
 func (l *siteLab) failOwners(transport string) {
 	for _, signal := range []string{"STOP", "KILL"} {
 		var pauses []time.Duration
-		for _, node := range []string{"gw1", "gw2", "gw3"} {
+		for _, node := range labServers {
 			l.run(node, "isergate volume move db "+node+"; isergate volume release db")
 			l.until("db1", "path=$(realpath /dev/disk/by-path/ip-"+labMachines[node]+`:*-lun-0)
 multipathd show topology | grep -A1 status=active | grep -w ${path#/dev/}`)
 			pauses = append(pauses, l.pauseOf(func() { l.signal(node, signal) }))
 			l.run(node, "rm -r /run/systemd/system/isergate.service.d; systemctl daemon-reload\n"+
-				"systemctl kill -s CONT isergate || systemctl start isergate")
+				"systemctl kill -s CONT isergate || true; systemctl start isergate")
 			l.until(node, "isergate status --wait 5min --check")
 			l.awaitPaths(node, 3)
 		}
@@ -165,7 +167,12 @@ func (l *siteLab) refuseISER() {
 
 // The dirty budgets of five disks exceed the journal. All writes then wait for longer than Linux's limit of 180 s.
 func (l *siteLab) loadThroughOutage() {
-	l.underLoad(5, "2GiB", func() {
+	l.run("gw1", "isergate config set cache.journal=512MiB") // the emulated host would need 20 minutes to fill the default
+	for _, node := range labServers {
+		l.run(node, "systemctl restart isergate; isergate status --wait 5min --check")
+		l.awaitPaths(node, 3)
+	}
+	l.underLoad(5, "256MiB", func() {
 		end := time.After(10 * time.Minute)
 		l.store.Kill()
 		written := func() string { return l.run("db1", "awk '{ print $7 }' /sys/block/dm-*/stat") }
@@ -179,8 +186,8 @@ func (l *siteLab) loadThroughOutage() {
 		for _, v := range volumes {
 			dirty += v.DirtyBytes
 		}
-		if dirty < 3<<30 {
-			l.t.Errorf("writes have stalled with %d MiB in a journal of 4 GiB", dirty>>20)
+		if dirty < 256<<20 { // a part of the journal is in reserve
+			l.t.Errorf("writes have stalled with %d MiB in the journal", dirty>>20)
 		}
 		<-time.After(200 * time.Second)
 		l.must(l.store.Restart(l.t.Context()))
