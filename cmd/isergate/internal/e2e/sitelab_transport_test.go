@@ -46,7 +46,7 @@ func (l *siteLab) failOwners(transport string) {
 	for _, signal := range []string{"STOP", "KILL"} {
 		var pauses []time.Duration
 		for _, node := range labServers {
-			l.run(node, "isergate volume move db "+node+"; isergate volume release db")
+			l.run(node, "isergate volume move db "+node)
 			l.until("db1", "path=$(realpath /dev/disk/by-path/ip-"+labMachines[node]+`:*-lun-0)
 multipathd show topology | grep -A1 status=active | grep -w ${path#/dev/}`)
 			pauses = append(pauses, l.pauseOf(func() { l.signal(node, signal) }))
@@ -60,6 +60,7 @@ multipathd show topology | grep -A1 status=active | grep -w ${path#/dev/}`)
 			l.t.Errorf("want at most %v", longestHostPause)
 		}
 	}
+	l.run("gw1", "isergate volume move db --undo")
 }
 
 // signal sends a signal to a node's gateway, and keeps systemd from restarting it.
