@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"slices"
-	"syscall"
 )
 
 // This file formats the README's figures.
@@ -27,20 +26,6 @@ func (r *Report) steadySummary() section {
 	for w, s := range r.measured(fullCache) {
 		if w.mode == skewed {
 			out.about = append(out.about, fmt.Sprintf("With ten times as much data as read cache, skewed 4 KiB reads get %s.", w.rate(s)))
-		}
-	}
-	for _, event := range []struct {
-		signal syscall.Signal
-		text   string
-	}{{syscall.SIGSTOP, "froze"}, {syscall.SIGKILL, "was killed"}} {
-		var own, others float64
-		for w, s := range r.pauses(owner) {
-			if faults[w.key].signal == event.signal {
-				own, others = max(own, s.Median.Max), max(others, s.Median.OthersMax)
-			}
-		}
-		if own > 0 {
-			out.about = append(out.about, fmt.Sprintf("When a node %s, writes to its volume paused for up to %s, and those to other nodes' volumes for up to %s.", event.text, seconds(own), seconds(others)))
 		}
 	}
 	return out

@@ -21,7 +21,6 @@ func TestTablesLeadWithTheCluster(t *testing.T) {
 		"| 8 KiB commit beside a bulk writer | 1 | 800 IOPS | 200 µs | 900 µs | 8.00 | 0.22 | - |",
 		"| 3 | 8 KiB commit | 1 | 900 IOPS | 600 IOPS | 3.00 |",
 		"| 1 | 8 KiB commit | 1 | - | 800 IOPS | 8.00 |",
-		"froze, writes to its volume paused for up to 2.00 s",
 	} {
 		_, after, found := strings.Cut(rest, want)
 		if !found {

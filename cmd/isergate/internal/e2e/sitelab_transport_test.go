@@ -157,11 +157,11 @@ func (l *siteLab) refuseISER() {
 		l.until("gw1", "isergate host list | grep -i tcp && isergate problem list --details | grep -i 'db1.*tcp'")
 
 		// The adapter is on another network.
-		l.run("db1", "ip link add other type veth; ip link set veth0 up; ip link set other up; rdma link add siw0 type siw netdev other")
+		l.run("db1", "rdma link add siw0 type siw netdev lo")
 		mentions(l.t, l.refused("gw1", toISER), "keeps working as before", "eth0, which has no RDMA device")
 		l.checkTransport("tcp")
 
-		l.run("db1", "rdma link delete siw0; ip link delete other; rdma link add siw0 type siw netdev eth0")
+		l.run("db1", "rdma link delete siw0; rdma link add siw0 type siw netdev eth0")
 		l.run("gw1", toISER)
 	})
 }
