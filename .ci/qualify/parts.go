@@ -51,7 +51,7 @@ var parts = []part{
 	{name: "lab-site", release: true, tier: testtier.Lab, match: ` TestSiteLab`},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
-	{name: "lab-kernel", release: true, tier: testtier.Lab, match: ` TestLinux(|OverISER|Verbs|Policies)$`},
+	{name: "lab-kernel", release: true, tier: testtier.Lab, match: ` TestLinux(|OverISER|Verbs|VerbsCluster|Policies)$`},
 	{name: "lab-postgresql", tier: testtier.Lab, match: ` TestLinuxPostgreSQL`},
 	{name: "lab", tier: testtier.Lab},
 	{name: "site", release: true, lane: alone, tier: testtier.Soak, match: ` TestReferenceSiteRuns`},

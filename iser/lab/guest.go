@@ -31,6 +31,10 @@ type Options struct {
 	Packages []string
 	// Terminal gives the guest's console /dev/hvc0 this process's standard input and output.
 	Terminal bool
+	// CountedTime advances the clock of a busy guest by a nanosecond per instruction. Its timeouts
+	// then behave as on a slow physical machine, whatever the speed and load of this one. Such a
+	// guest falls behind real time, so it suits only tests that run entirely inside it.
+	CountedTime bool
 }
 
 // ensureDefaults fills in what was not said.
@@ -137,20 +141,22 @@ func (g *Guest) start(o Options, from, packages string) error {
 		g.forward[port] = addresses[i]
 		user += fmt.Sprintf(",hostfwd=tcp:%s-:%d", addresses[i], port)
 	}
+	clockOptions, clockParameters := o.clock()
 	args := []string{
-		"-machine", "q35,usb=off,vmport=off,graphics=off", "-accel", "tcg,thread=multi",
+		"-machine", "q35,usb=off,vmport=off,graphics=off",
 		"-cpu", "Nehalem,+rdrand", // AVX, "fast" string moves and five-level paging are slow to emulate
 		"-smp", fmt.Sprint(o.CPUs), "-m", fmt.Sprint(o.MemoryMiB),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", filepath.Join(from, "vmlinux"), "-initrd", filepath.Join(from, "initrd.img"),
 		// What costs time in emulation and tells nothing here is off.
-		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on" + clockParameter(),
+		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on" + clockParameters,
 		"-serial", "file:" + g.consoleFile(),
 		"-drive", "file=" + filepath.Join(from, "disk.img") + ",format=raw,if=virtio,snapshot=on,cache=unsafe",
 		"-netdev", user, "-device", "virtio-net-pci,netdev=net,romfile=",
 		"-device", "virtio-rng-pci", "-device", "virtio-serial-pci",
 		"-chardev", "socket,id=lab,path=" + listener.Addr().String(), "-device", "virtserialport,chardev=lab,name=lab",
 	}
+	args = append(args, clockOptions...)
 	if o.Disk != "" {
 		args = append(args, "-drive", "file="+o.Disk+",format=raw,if=virtio,cache=writeback")
 	}

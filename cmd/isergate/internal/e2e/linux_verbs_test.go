@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/internal/testtier"
@@ -17,9 +18,15 @@ import (
 //go:embed testdata/verbs.sh
 var verbsSteps string
 
+//go:embed testdata/verbs_cluster.sh
+var verbsClusterSteps string
+
 // verbsGuest boots a guest that has rdma-core and a build of the gateway with verbs.
-func verbsGuest(t testing.TB) *labtest.Guest {
-	g := bootGuest(t, lab.Options{MemoryMiB: 3072, Packages: []string{"ibverbs-providers"}})
+func verbsGuest(t testing.TB) *labtest.Guest { return verbsGuestWith(t, lab.Options{}) }
+
+func verbsGuestWith(t testing.TB, o lab.Options) *labtest.Guest {
+	o.MemoryMiB, o.Packages = 3072, []string{"ibverbs-providers"}
+	g := bootGuest(t, o)
 	installVerbs(t, g, "isergate", "cmd/isergate", "build")
 	return g
 }
@@ -42,7 +49,7 @@ func runVerbs(t testing.TB, g *labtest.Guest, kind, script string) string {
 	defer cancel()
 	out, err := g.Guest.Run(ctx, "kind="+kind+"\n"+verbsSteps+script)
 	if err != nil {
-		t.Fatalf("%s: %v\n%s", script, err, out)
+		t.Fatalf("%s: %v\n%s", script[strings.LastIndex(script, "\n")+1:], err, out)
 	}
 	return out
 }
@@ -80,6 +87,20 @@ func TestLinuxVerbs(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestLinuxVerbsCluster has three nodes of the verbs build serve a host that "host connect" has set
+// up. Soft-RoCE does not leave the guest, so the nodes run in it too. In real time, one emulated
+// processor is too slow for their timeouts.
+func TestLinuxVerbsCluster(t *testing.T) {
+	testtier.Lab.Only(t)
+	t.Parallel()
+	g := verbsGuestWith(t, lab.Options{CountedTime: true})
+	for _, step := range []string{"nodes", "connect", "forwarded", "killed_owner", "frozen_owner"} {
+		if !t.Run(step, func(t *testing.T) { t.Log(runVerbs(t, g, "rxe", verbsClusterSteps+"step_"+step)) }) {
+			return
+		}
 	}
 }
 

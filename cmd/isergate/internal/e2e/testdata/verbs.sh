@@ -12,7 +12,7 @@ export ISERGATE_API=unix:$dir/data/api.sock
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 trap '[ $? = 0 ] || tail -20 $dir/log' EXIT
 
-metrics() { busybox wget -q -O - http://127.0.0.1:9326/metrics; }
+metrics() { busybox wget -q -O - "http://${metrics_address:-127.0.0.1}:9326/metrics"; }
 metric() { metrics | awk -v name="$1" 'index($0, name " ") == 1 { printf "%.0f\n", $NF }'; }
 has() { [ "$(metric "$1")" = "$2" ]; }
 link_up() { has "isergate_rdma_link_up{address=\"$portal\",device=\"$device\",link=\"$link\"}" "$1"; }
@@ -50,7 +50,7 @@ verified() {
 under_load() {
 	local stat=/sys/block/${1##*/}/stat before load
 	before=$(awk '{ print $5 }' "$stat")
-	verified "$1" --name=load --offset="$2" --size=24m --bs=12k --iodepth=32 --rate_iops=,200 \
+	verified "$1" --name=load --offset="$2" --size="${load_size:-24m}" --bs=12k --iodepth=32 --rate_iops=,200 \
 		--verify=pattern --verify_pattern="\"$SRANDOM\"%o" &
 	load=$!
 	until_true 120 awk "{ exit \$5 < $before + 200 }" "$stat"
