@@ -102,11 +102,25 @@ step_sizes() {
 	[ "$(grep -c 'msg=login.*discovery=false' $dir/log)" = 1 ]
 }
 
+# exercise: doctor describes the device, and does not take it for a physical adapter.
+exercise() {
+	local report=$dir/report counters='(ok|warning) .*error'
+	[ "$kind" = rxe ] || counters='not tested +the driver has no error counters'
+	isergate doctor --exercise --duration 1s --max-written 16MiB | tee $report
+	grep -qE "^I/O .* iser/verbs +ok " $report
+	grep -qE "^counters .* $device/1 +$counters" $report
+	grep -qE " $device/1 +soft-$link +- +(rdma_)?$kind +$(uname -r) +$link, .*Gb/sec.* 1500 \(eth0\)" $report
+	for transport in tcp iser/verbs; do grep -qE " $transport +[0-9].*( +[0-9]+\.[0-9]{2}){2} +[0-9.]+ ?MiB$" $report; done
+	grep -qE "^ISER .*$device of .* is a soft-$link device" $report
+	grep -qE "^RESULT +passed: .*; iSER was tested only in software" $report
+}
+
 # step_qualify [off]: the caller defines recipe as the fio command of docs/hosts/rdma.md. siw has no
 # Send with Invalidate.
 invalidating() { metric isergate_iser_send_invalidate_connections_total; }
 step_qualify() {
 	local disk logins
+	[ $# != 0 ] || exercise
 	disk=$(lun) logins=$(grep -c 'msg=login' $dir/log)
 	(cd /run && recipe --size=4m --loops=2 --clocksource=clock_gettime --thread) | grep -E '^ +(read|write):'
 	[ "$(grep -c 'msg=login' $dir/log)" = "$logins" ]
