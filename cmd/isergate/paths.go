@@ -75,18 +75,15 @@ func transportSummary(h api.Host) string {
 	return fmt.Sprintf("%s (%s to %s)", meant, other, strings.Join(wrong, ", "))
 }
 
-// describePath returns a path's state and transport, such as "up, tcp (wrong transport)".
+// describePath returns a path's state, and its transport if that is wrong: "up, tcp (wrong transport)".
 func describePath(p api.HostPath) string {
-	text := p.State
-	if p.Transport == api.BothTransports {
-		text += ", iser and tcp"
-	} else if p.Transport != "" {
-		text += ", " + p.Transport
+	switch {
+	case !p.WrongTransport:
+		return p.State
+	case p.Transport == api.BothTransports:
+		return p.State + ", iser and tcp (wrong transport)"
 	}
-	if p.WrongTransport {
-		text += " (wrong transport)"
-	}
-	return text
+	return p.State + ", " + p.Transport + " (wrong transport)"
 }
 
 // survivalWithPaths returns what a volume survives, with the hosts for which that does not hold.

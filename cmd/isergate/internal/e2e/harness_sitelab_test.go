@@ -284,7 +284,7 @@ func (l *siteLab) awaitPaths(node string, paths int) {
 	l.t.Helper()
 	l.until("db1", fmt.Sprintf(`multipathd show paths raw format '%%w %%t' | awk '/^36/ { n[$1] += $2 == "active" }
 		END { for (w in n) { print w, n[w]; maps++; bad += n[w] != %d }; exit bad || !maps }'`, paths))
-	l.until(node, fmt.Sprintf(`[ $(isergate host show db1 | grep -c '^Path through [^ ]* *%s\>') = %d ]`, api.PathUp, paths))
+	l.until(node, fmt.Sprintf(`[ $(isergate host show db1 | grep -c '^Path through .* %s$') = %d ]`, api.PathUp, paths))
 }
 
 func (l *siteLab) logFailure() {
