@@ -5,6 +5,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -160,7 +162,9 @@ func TestScriptOutcomes(t *testing.T) {
 func TestUdevRuleIsTheShippedOne(t *testing.T) {
 	shipped, err := os.ReadFile("../../../deploy/udev/99-isergate.rules")
 	text, _ := Script(testSetup("iqn.a", "secret"))
-	if _, rule, found := strings.Cut(string(shipped), "\nACTION"); !found || !strings.Contains(text, rule) {
+	rules := regexp.MustCompile(`(?m)^ACTION.*`).FindAllString(string(shipped), -1)
+	missing := slices.ContainsFunc(rules, func(rule string) bool { return !strings.Contains(text, rule) })
+	if rules == nil || missing {
 		t.Errorf("the script differs from the shipped file (%v)", err)
 	}
 }

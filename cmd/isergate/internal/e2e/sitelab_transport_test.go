@@ -166,7 +166,7 @@ func (l *siteLab) refuseISER() {
 	})
 }
 
-// The dirty budgets of five disks exceed the journal. All writes then wait for longer than Linux's limit of 180 s.
+// The dirty budgets of five disks exceed the journal. Their writes then wait for longer than Linux's limit of 180 s.
 func (l *siteLab) loadThroughOutage() {
 	l.run("gw1", "isergate config set cache.journal=512MiB") // the emulated host would need 20 minutes to fill the default
 	for _, node := range labServers {
@@ -176,23 +176,20 @@ func (l *siteLab) loadThroughOutage() {
 	l.underLoad(5, "256MiB", func() {
 		end := time.After(10 * time.Minute)
 		l.store.Kill()
-		written := func() string { return l.run("db1", "awk '{ print $7 }' /sys/block/dm-*/stat") }
-		for before := ""; before != written(); <-time.After(15 * time.Second) {
-			before = written()
+		full := func() bool {
+			var volumes []api.Volume
+			l.ask("gw1", &volumes, "volume", "list")
+			return !slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Name != "db" && v.DirtyBytes < v.DirtyBudgetBytes-2<<20 })
 		}
-		l.t.Log(l.run("gw1", "isergate volume list; isergate problem list"))
-		var volumes []api.Volume
-		l.ask("gw1", &volumes, "volume", "list")
-		var dirty int64
-		for _, v := range volumes {
-			dirty += v.DirtyBytes
+		for limit := time.Now().Add(labLimit); !full(); time.Sleep(5 * time.Second) {
+			if time.Now().After(limit) {
+				l.t.Fatal("the host does not use up the dirty budgets")
+			}
 		}
-		if dirty < 256<<20 { // a part of the journal is in reserve
-			l.t.Errorf("writes have stalled with %d MiB in the journal", dirty>>20)
-		}
+		l.t.Log(l.run("gw1", "isergate volume list"))
 		<-time.After(200 * time.Second)
 		l.must(l.store.Restart(l.t.Context()))
-		l.awaitCommits()
+		l.until("gw1", "if isergate volume list | grep 'NOT MET'; then false; fi")
 		<-end
 	})
 }
