@@ -102,7 +102,7 @@ func (l *siteLab) underLoad(disks int, size string, f func()) {
 	l.undisturbed(func() {
 		l.run("db1", `systemd-run --unit=load --remain-after-exit -p SuccessExitStatus=128 fio --output=/root/fio --group_reporting \
 	--clocksource=clock_gettime --direct=1 --ioengine=libaio --iodepth=32 --rw=randwrite --bssplit=4k/20:64k/20:1m/60 --time_based --runtime=1d \
-	--verify=crc32c --verify_backlog=512 --verify_fatal=1 --verify_state_save=0`+jobs)
+	--verify=crc32c --verify_backlog=64 --verify_fatal=1 --verify_state_save=0`+jobs)
 		l.until("db1", "grep -v '^ *0 *0$' /sys/block/dm-*/inflight")
 		f()
 		l.t.Log(l.run("db1", `
