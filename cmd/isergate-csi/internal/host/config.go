@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -47,6 +49,31 @@ devices {
     }
 }`
 
+// configWithoutTimeout leaves fast_io_fail_tmo to the administrator.
+var configWithoutTimeout = strings.Replace(config, "        fast_io_fail_tmo 1\n", "", 1)
+
+// innerSections matches the sections of a multipath configuration that contain no other.
+var innerSections = regexp.MustCompile(`\w+\s*\{[^{}]*\}`)
+
+// timeoutIsChosen reports whether another file sets fast_io_fail_tmo, for all disks or for ours.
+// Our device section would override that.
+func timeoutIsChosen() bool {
+	timeout, vendor := regexp.MustCompile(`(?m)^\s*fast_io_fail_tmo\s`), regexp.MustCompile(`(?m)^\s*vendor\s.*ISERGATE`)
+	files, _ := filepath.Glob(root + filepath.Dir(configFile) + "/*.conf")
+	for _, file := range append(files, root+"/etc/multipath.conf") {
+		if file == root+configFile {
+			continue
+		}
+		for _, section := range innerSections.FindAllString(read(file), -1) {
+			applies := strings.HasPrefix(section, "defaults") || vendor.MatchString(section)
+			if applies && timeout.MatchString(section) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // configureLocked writes multipathd's settings, unless an administrator has edited the file.
 func (h *Host) configureLocked(ctx context.Context) error {
 	if h.configured || h.ExternalConfig {
@@ -58,14 +85,21 @@ func (h *Host) configureLocked(ctx context.Context) error {
 	_, err := os.Stat(pending)
 	interrupted := err == nil
 	text := read(file)
-	torn := interrupted && (strings.HasPrefix(config, text) || strings.HasPrefix(earlierConfig, text))
+	wanted := config
+	if timeoutIsChosen() {
+		wanted = configWithoutTimeout
+	}
+	unedited := slices.ContainsFunc([]string{config, configWithoutTimeout, earlierConfig}, func(own string) bool {
+		torn := interrupted && strings.HasPrefix(own, text)
+		return text == own || torn
+	})
 	switch {
-	case text == config:
-	case text == "", text == earlierConfig, torn:
+	case text == wanted:
+	case text == "", unedited:
 		err := errors.Join(
 			os.MkdirAll(filepath.Dir(file), 0o755),
 			os.WriteFile(pending, nil, 0o644),
-			os.WriteFile(file, []byte(config+"\n"), 0o644),
+			os.WriteFile(file, []byte(wanted+"\n"), 0o644),
 		)
 		if err != nil {
 			return fmt.Errorf("%w: if /etc is read-only, configure multipathd yourself and set node.configureMultipath=false", err)
