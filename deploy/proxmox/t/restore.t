@@ -15,8 +15,9 @@ use Isergate::Restore qw(restore_sessions);
 
 my $TARGET = 'iqn.2026-11.io.isergate:host.test';
 my ($INTERVAL, $TIMEOUT) = map { "node.conn[0].timeo.noop_out_$_" } qw(interval timeout);
-my ($root, $portals, $keys, $steps, $id, $warnings, %conf, %records, %refused, %broken);
+my ($root, $portals, $keys, $steps, $id, $warnings, %conf, %records, %refused, %broken, @reloads);
 my $write = \&Isergate::Host::write_file;
+local $Isergate::Restore::DRAIN_SECONDS = 0;
 local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
 
 sub put (%files) {
@@ -75,6 +76,7 @@ sub iscsiadm (@args) {
 sub command ($program, @args) {
     return iscsiadm(@args) if $program eq 'iscsiadm';
     return (0, "  PR generation=0x1, registered reservation keys:\n$keys") if $program eq 'mpathpersist';
+    push @reloads, -e "$root/etc/multipath/conf.d/zz-isergate-move.conf" ? 'moving' : 'settled' if $args[0] eq 'reconfigure';
     return (0, join "\n", map { "$_->{name} " . ($_->{works} ? 'ready active' : 'faulty failed') } mapped()) if $args[0] eq 'show';
     for my $old (grep { "@args" eq "del path $_->{name}" } mapped()) {
         unlink "$root/sys/block/dm-$old->{lun}/slaves/$old->{name}";
@@ -165,6 +167,9 @@ ok(!restore(), 'no work is left');
 has_sessions($ISER, 'the recovery');
 restore('tcp');
 has_sessions('tcp a:1 1/3, tcp b:1 1/3', 'a change of the option');
+@reloads = ();
+restore('iser');
+is("@reloads", 'moving settled', 'multipath leaves the first iSER path idle');
 
 fall_back(portal('a:1', 'iser'), portal('a:2', 'tcp'), portal('b:1', 'iser'));
 has_sessions('iser b:1 1/3, tcp a:2 1/3', 'a fallback to another port');

@@ -77,6 +77,14 @@ func TestScriptTransports(t *testing.T) {
 			transport: "iser", files: merged(onTCP, renamed(successor("iscsi_iser", "3260"), "next/", "sys/class/iscsi_session/session2/")),
 			calls: "(?s)-r 1 --logout.*transport_name = iser", never: "-r 2 --logout",
 		},
+		"old requests drain first": {
+			transport: "iser", files: merged(onTCP, successor("iscsi_iser", "3260")),
+			calls: `(?s)zz-isergate-move.conf.*reconfigure.*-I iser --login.*sleep 5\nmultipathd del path sda.*reconfigure`,
+		},
+		"requests wait for TCP": {
+			transport: "iser", files: merged(onTCP, files{session + "state": "FAILED", "sys/block/sda/holders/dm-1/dm/name": "mpatha", "said/dmsetup": "1"}),
+			fails: true, says: "mpatha is in use and has no working path", never: "logout|login",
+		},
 		"a reservation stays whole": {transport: "iser", files: merged(onTCP, reserved), fails: true, says: "disk db has persistent reservation keys", never: "logout|3260 -I iser --login"},
 		"to another port":           {transport: "iser", site: twoPorts, files: merged(onTCP, successor("iscsi_iser", "3261")), calls: handOver + "3260 -o delete"},
 		"the other port fails":      {transport: "iser", site: twoPorts, files: onTCP, fails: true, says: `login through \[::1\]:3261 fails`, never: "logout|delete"},

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // configFile sorts first, so that an administrator's files override it.
@@ -72,6 +73,42 @@ func timeoutIsChosen() bool {
 		}
 	}
 	return false
+}
+
+// moveFile exists while paths move to iSER, and sorts last.
+const moveFile = "/etc/multipath/conf.d/zz-isergate-move.conf"
+
+const moveConfig = `# Written by isergate-csi during a move to iSER. The next move removes this file.
+devices {
+    device {
+        vendor "ISERGATE"
+        product ".*"
+        path_grouping_policy failover
+    }
+}
+`
+
+// isMoving also holds after an interrupted move.
+func isMoving() bool { return read(root+moveFile) != "" }
+
+// drainTime is how long a map gets to complete the requests that it has queued.
+const drainTime = 5 * time.Second
+
+// preferringOldPaths runs f while multipath leaves new paths idle. Most adapters cannot send every
+// request that Linux has built for TCP, and Linux then retries it for ever. A map builds fitting
+// requests once it has an iSER path, so that path must stay idle for drainTime.
+func (h *Host) preferringOldPaths(ctx context.Context, f func() error) error {
+	if h.ExternalConfig {
+		return f()
+	}
+	err := os.WriteFile(root+moveFile, []byte(moveConfig), 0o644)
+	if err == nil {
+		err = h.run(ctx, "multipathd", "reconfigure")
+	}
+	if err == nil {
+		err = f()
+	}
+	return errors.Join(err, os.Remove(root+moveFile), h.run(ctx, "multipathd", "reconfigure"))
 }
 
 // configureLocked writes multipathd's settings, unless an administrator has edited the file.

@@ -113,6 +113,17 @@ func (h *Host) checkMovable(ctx context.Context, old session) error {
 
 // move replaces a session by those that its route wants.
 func (h *Host) move(ctx context.Context, a api.Attachment, r route, old session) error {
+	mapsFit := slices.ContainsFunc(sessionsOf(a.Target), func(s session) bool {
+		return s.transport() == ISER && len(s.paths("*")) >= len(old.paths("*"))
+	})
+	firstISERPath := r.transport == ISER && !mapsFit
+	if firstISERPath || isMoving() {
+		return h.preferringOldPaths(ctx, func() error { return h.replace(ctx, a, r, old) })
+	}
+	return h.replace(ctx, a, r, old)
+}
+
+func (h *Host) replace(ctx context.Context, a api.Attachment, r route, old session) error {
 	right, _ := r.sessions(a.Target)
 	former := h.readRecord(ctx, a.Target, old.portal())
 	var failures []error
@@ -160,6 +171,7 @@ func (h *Host) handOver(ctx context.Context, target string, old, next session) e
 	type move struct {
 		naa      string
 		from, to path
+		device   Device
 	}
 	var moves []move
 	for _, p := range old.paths("*") {
@@ -171,9 +183,9 @@ func (h *Host) handOver(ctx context.Context, target string, old, next session) e
 		if err != nil {
 			return fmt.Errorf("disk %s: %w", naa, err)
 		}
-		moves = append(moves, move{naa, p, added})
+		moves = append(moves, move{naa: naa, from: p, to: added})
 	}
-	for _, m := range moves {
+	for i, m := range moves {
 		d, err := h.awaitMap(ctx, m.naa, []path{m.to})
 		if err != nil {
 			return err
@@ -182,7 +194,13 @@ func (h *Host) handOver(ctx context.Context, target string, old, next session) e
 		if err != nil {
 			return err
 		}
-		err = h.removePath(ctx, d, m.from)
+		moves[i].device = d
+	}
+	if isMoving() {
+		time.Sleep(drainTime)
+	}
+	for _, m := range moves {
+		err := h.removePath(ctx, m.device, m.from)
 		if err != nil {
 			return err
 		}

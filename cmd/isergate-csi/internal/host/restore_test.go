@@ -204,3 +204,15 @@ func FuzzParseRecord(f *testing.F) {
 		}
 	})
 }
+
+func TestFirstISERPathStaysIdle(t *testing.T) {
+	withKernel(t, func(k *kernel) {
+		a := k.connect(k.host(TCP), 0)
+		reloads, began := k.reloads, time.Now()
+		k.check(k.host(ISER).Restore(k.Context(), a))
+		k.has("iser a:1 1/3", "iser b:1 1/3")
+		if took := time.Since(began); k.reloads != reloads+2 || took < drainTime || isMoving() {
+			k.Errorf("%d reloads in %v, and the settings remain: %v", k.reloads-reloads, took, isMoving())
+		}
+	})
+}

@@ -7,6 +7,7 @@ package Isergate::Restore;
 use v5.36;
 
 use Exporter qw(import);
+use File::Basename qw(dirname);
 use File::Path qw(make_path);
 use List::Util qw(any first min);
 
@@ -21,6 +22,8 @@ our @EXPORT_OK = qw(restore_sessions);
 # pvestatd waits for this work, so a call starts no replacement after $BUDGET_SECONDS, and the pause
 # between attempts doubles.
 our $BUDGET_SECONDS = 10;
+our $DRAIN_SECONDS = 5;
+my $MOVE_FILE = '/etc/multipath/conf.d/zz-isergate-move.conf';
 my $FIRST_PAUSE = 30;
 my $LAST_PAUSE = 600;
 
@@ -46,7 +49,7 @@ sub jobs ($attachment, $setting, $may_move) {
         my $can_log_in = any { $_->{online} } $route->{lacking}->@*;
         my $can_move = $can_log_in || any { $_->{up} } $route->{right}->@*;
         for my $old ($may_move ? $route->{wrong}->@* : ()) {
-            $add->($old, "move to $route->{transport}", $can_move && sub { move($attachment, $route, $old) });
+            $add->($old, "move to $route->{transport}", $can_move && sub { preferring_old_paths($route, $old, sub { move($attachment, $route, $old) }) });
         }
         for my $old ($route->{right}->@*, $route->{wrong}->@*) {
             next if !has_default_timers($old, address_of($route, $old));
@@ -84,6 +87,34 @@ sub check_movable ($old) {
         die "disk $naa uses persistent reservations, which would lock a new session out: stop or migrate its guest\n"
             if must_run(qw(mpathpersist --in --read-keys), device($naa)) =~ /^\s*0x/m;
     }
+    return;
+}
+
+# Runs a move to iSER while multipath leaves new paths idle. Most adapters cannot send every request
+# that Linux has built for TCP, and Linux then retries it for ever. A map builds fitting requests once
+# it has an iSER path, so that path must stay idle for $DRAIN_SECONDS.
+sub preferring_old_paths ($route, $old, $move) {
+    my $file = host_file($MOVE_FILE);
+    my $disks = () = paths($old);
+    my $maps_fit = any { $_->{transport} eq 'iser' && $disks <= (() = paths($_)) } sessions($old->{target});
+    my $first_iser_path = $route->{transport} eq 'iser' && !$maps_fit;
+    return $move->() if !$first_iser_path && !-e $file;
+    make_path(dirname($file));
+    write_file($file, <<~'END');
+        # Written by isergate-proxmox during a move to iSER. The next move removes this file.
+        devices {
+            device {
+                vendor "ISERGATE"
+                product ".*"
+                path_grouping_policy failover
+            }
+        }
+        END
+    my $moved = eval { must_run(qw(multipathd reconfigure)); $move->(); 1 };
+    my $error = $@ =~ s/\n\z//r;
+    unlink $file;
+    must_run(qw(multipathd reconfigure));
+    die "$error\n" if !$moved;
     return;
 }
 
@@ -137,8 +168,9 @@ sub hand_over ($old, $address, @next) {
         await_map($disk->{naa}, @added);
         wait_for(30, sub (@) { my $now = working_devices(); any { $now->{ device_name($_) } } @added })
             or die "the new path of disk $disk->{naa} does not work\n";
-        remove_path($disk);
     }
+    sleep $DRAIN_SECONDS if -e host_file($MOVE_FILE);
+    remove_path($_) for @disks;
     my $shares_record = twins($old);
     must_run(qw(iscsiadm -m session -r), $old->{id}, '--logout');
 
