@@ -66,6 +66,8 @@ func TestDashboardJobs(t *testing.T) {
 		case "written-blocks":
 			p, data := g.path(arg, newHost), make([]byte, 512*512)
 			defer p.Kill()
+			p.do([]byte{0x12, 0, 0, 0, 36, 0}, nil, make([]byte, 36)) // after a revert, a host must scan the disk
+			p.do([]byte{0x25, 9: 0}, nil, make([]byte, 8))
 			if status := p.do([]byte{0x28, 0, 0, 0, 0, 0, 0, 2, 0, 0}, nil, data); status != 0 {
 				t.Fatalf("READ: status %02Xh", status)
 			}

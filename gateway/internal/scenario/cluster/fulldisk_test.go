@@ -63,6 +63,7 @@ func TestClusterOutlastsFullDisks(t *testing.T) {
 		s.awaitWrite(owner, time.Minute)
 		// Two nodes suffice for that write. The third ends its sessions until its journal tries again.
 		Until(t, "the other journal has room", func() bool { return other.Gateway().Parts.Engine.JournalStalled() == 0 })
+		Until(t, "it has a lease, and so accepts logins", func() bool { return s.disk.Session.Reconnect(other) == nil })
 		s.disk.MustHoldAt(other, 'b')
 		time.Sleep(time.Minute)
 		s.expect(t, 3)
