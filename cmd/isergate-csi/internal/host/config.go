@@ -84,6 +84,7 @@ devices {
         vendor "ISERGATE"
         product ".*"
         path_grouping_policy failover
+        detect_pgpolicy no
     }
 }
 `

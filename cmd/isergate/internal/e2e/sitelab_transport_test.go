@@ -82,7 +82,7 @@ func (l *siteLab) pauseOf(fault func()) time.Duration {
 
 // pathFaults returns what the host has noticed of failed paths and connections since its boot.
 func (l *siteLab) pathFaults() string {
-	return l.run("db1", `dmesg | grep -E 'Failing path|ping timeout|conn error|I/O error|crc error' || true`)
+	return l.run("db1", `dmesg | grep -E 'Failing path|ping timeout|conn error|I/O error|crc error|failed to map' || true`)
 }
 
 // underLoad runs f while fio writes to new disks and verifies them. Meanwhile no path may fail, and no command.

@@ -107,6 +107,7 @@ sub preferring_old_paths ($route, $old, $move) {
                 vendor "ISERGATE"
                 product ".*"
                 path_grouping_policy failover
+                detect_pgpolicy no
             }
         }
         END
