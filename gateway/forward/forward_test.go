@@ -70,7 +70,10 @@ func newFarm(t *testing.T, nodes int) *farm {
 		n := &node{id: uuid.New(), group: uint16(i + 1)}
 		n.owner = NewOwner(n.unit, slog.New(slog.DiscardHandler))
 		n.forwarder = New(Options{Patience: time.Minute, Logger: slog.New(slog.DiscardHandler), Dial: func(_ context.Context, to uuid.UUID) (net.Conn, error) {
-			for _, other := range f.nodes {
+			f.mu.Lock()
+			nodes := f.nodes // a test may remove one
+			f.mu.Unlock()
+			for _, other := range nodes {
 				if other.id == to {
 					here, there := net.Pipe()
 					f.mu.Lock()

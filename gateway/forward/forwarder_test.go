@@ -23,7 +23,9 @@ func TestScanSurvivesTheLossOfTheOwner(t *testing.T) {
 		answer := make(chan status, 1)
 		go func() { answer <- p.do(t.Context(), scsitest.NewData(nil, 0), check...) }()
 		time.Sleep(time.Second)
+		f.mu.Lock()
 		f.nodes = f.nodes[1:]
+		f.mu.Unlock()
 		f.cut()
 		select {
 		case s := <-answer:
