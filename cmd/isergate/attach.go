@@ -20,9 +20,10 @@ func (c *cli) volumeAttach() *cobra.Command {
 "isergate host add", or an initiator name. Each host gets a target of its own, where it sees only its disks.
 Repeating the command prints the same attachment. NAME may be VOLUME@SNAPSHOT.
 
-If HOST is a name from "isergate host add", a disk that it had before gets its LUN back, if that is free.
-Otherwise a shared disk gets the LUN that it has at its other hosts, unless this host has used that number
-before. With --lun such a number is allowed. The host's old device at a reused number is refused.`,
+If HOST is a name from "isergate host add", a disk that it had before gets its LUN back, if that is free and
+no QEMU guest still has it open. Otherwise a shared disk gets the LUN that it has at its other hosts, unless
+this host has used that number before. With --lun such a number is allowed. The host's old device at a reused
+number is refused.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			r.LUN = lun()
 			a, err := node.AttachVolume(ctx, args[0], args[1], r)
@@ -31,6 +32,10 @@ before. With --lun such a number is allowed. The host's old device at a reused n
 			}
 			c.warnOfSourceInUse(ctx, node, args[0])
 			c.noteOtherLUNs(ctx, node, a)
+			if a.FormerLUN != nil {
+				c.note("the disk is now LUN %d, because a QEMU guest may still have LUN %d open, and would corrupt it. "+
+					"To get that number back, make sure that the disk's guest is shut down, detach the disk, and attach it with --lun %[2]d", a.LUN, *a.FormerLUN)
+			}
 			return c.print(a, func(w io.Writer) {
 				if printAttachment(w, a); a.HostName != "" {
 					printHostSteps(w, a, false)

@@ -55,6 +55,8 @@ type Attachment struct {
 	// Only AttachVolume returns these.
 	Portals []Path       `json:"portals,omitempty"`
 	CHAP    *Credentials `json:"chap,omitempty"`
+	// FormerLUN is the number that the disk did not get back, because a running guest may have it open.
+	FormerLUN *uint16 `json:"former_lun,omitempty"`
 }
 
 // Path is a portal through which a host reaches a target.

@@ -537,6 +537,9 @@ type Session struct {
 	Device   string `json:"device,omitempty"`   // with verbs: the RDMA adapter
 	Link     string `json:"link,omitempty"`     // with verbs: RoCE, InfiniBand or iWARP
 
+	// GuestLUNs are the LUNs that the session has used, if its initiator logs in once for each disk, as QEMU does.
+	GuestLUNs []uint16 `json:"guest_luns,omitempty"`
+
 	Load HostLoad `json:"load,omitzero"`
 }
 

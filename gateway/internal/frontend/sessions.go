@@ -29,6 +29,7 @@ func (f *Frontend) Sessions() []api.Session {
 		}
 		out = append(out, session)
 	}
+	f.attached.AddGuestLUNs(out)
 	slices.SortFunc(out, func(a, b api.Session) int {
 		return cmp.Or(cmp.Compare(a.Target, b.Target), cmp.Compare(a.Initiator+a.ISID, b.Initiator+b.ISID))
 	})

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/internal/network/simnet"
@@ -15,13 +16,18 @@ import (
 // simCommandTimeout is that of Linux's SCSI layer.
 const simCommandTimeout = 30 * time.Second
 
-// simHost is an iSCSI initiator. All its sessions have the same name and ISID.
+// guestLogins numbers the ISIDs of guests.
+var guestLogins atomic.Uint32
+
+// simHost is an iSCSI initiator. All its sessions have the same name.
 type simHost struct {
 	w    *SimWorld
 	Name string
 	Chap *iscsiclient.CHAP
 	ISER *iscsiclient.ISER // nil for TCP
-	net  *simnet.Interface
+	// Guest gives each login another ISID, as QEMU does. Otherwise all have the same.
+	Guest bool
+	net   *simnet.Interface
 }
 
 func (w *SimWorld) NewHost(name string) *simHost {
@@ -47,10 +53,14 @@ func (h *simHost) Login(n *SimNode, target string) (*SimSession, error) {
 // Reconnect logs in again at any node, as when a portal's address moves. It sends no SCSI command.
 func (s *SimSession) Reconnect(n *SimNode) error {
 	s.Close()
-	h := s.Host
+	h, isid := s.Host, pdu.ISID{0x80, 5: 1}
+	if h.Guest {
+		binary.BigEndian.PutUint32(isid[1:], guestLogins.Add(1)<<8)
+		isid[5] = 0
+	}
 	next, err := iscsiclient.Dial(h.w.T.Context(), iscsiclient.Options{
 		Portal: n.Net.Address(simnet.PortalPort), DialContext: h.net.DialContext, InitiatorName: h.Name, TargetName: s.target,
-		ISID: pdu.ISID{0x80, 5: 1}, CHAP: h.Chap, ISER: h.ISER, QueueDepth: 8, PingInterval: -1,
+		ISID: isid, CHAP: h.Chap, ISER: h.ISER, QueueDepth: 8, PingInterval: -1,
 	})
 	if err == nil {
 		s.current = next

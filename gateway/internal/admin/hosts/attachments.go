@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	ports "github.com/isergate/isergate/gateway/internal/attach"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/gateway/units"
@@ -46,6 +47,13 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 	if err != nil {
 		return out, err
 	}
+	if place.former && place.number == nil {
+		all, err := a.opt.ClusterSessions(ctx)
+		if err != nil {
+			return out, err
+		}
+		place.sessions = all.Items
+	}
 	var added bool
 	var sessions map[string]int
 	if len(a.opt.Catalog.State().Targets) >= catalog.TargetLimit {
@@ -56,6 +64,7 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 			return err
 		}
 		var t *catalog.Target
+		_, withheld := place.formerLUN(s, host, want.Unit())
 		if t, added, err = attach(s, a.opt.Buckets.Main, api.ScopeOf(ctx).Prefix, host, want, place, sessions); err != nil {
 			return err
 		}
@@ -65,6 +74,9 @@ func (a *Service) AttachVolume(ctx context.Context, disk, host string, r api.Att
 		}
 		out = describeAttachment(s, api.ScopeOf(ctx), t, *rules.ExistingLUN(s, t.Name, want.Unit(), nil))
 		out.CHAP = credentials(t.ACL(host).CHAP)
+		if added {
+			out.FormerLUN = withheld
+		}
 		restated := rules.StateTransport(s, t, transport)
 		if !added && !missing && !restated {
 			return errUnchanged
@@ -178,6 +190,26 @@ type placement struct {
 	// is set for a host that is given by its name. Drivers give initiator names, and need a fresh number,
 	// because they would take a leftover device with the right number and WWID for the disk.
 	former bool
+	// sessions are those of all nodes. A former number is not used while a guest may have it open.
+	sessions []api.Session
+}
+
+// formerLUN returns the free LUN that a disk had last at a host, or else the number that is withheld
+// because of a running guest. Both are nil if the request does not prefer one, or there is none.
+func (p placement) formerLUN(s *catalog.State, host string, unit uuid.UUID) (usable *catalog.LUNAddress, withheld *uint16) {
+	if !p.former || p.number != nil {
+		return nil, nil
+	}
+	for _, at := range s.FormerLUNs(unit) {
+		if t := s.Target(at.Target); t == nil || t.Host != host {
+			continue
+		}
+		if ports.GuestMayUse(p.sessions, at) {
+			return nil, &at.Number
+		}
+		return &at, nil
+	}
+	return nil, nil
 }
 
 // placeLUN chooses one of a host's targets and a number for a disk. Clustered hosts such as ESXi
@@ -188,12 +220,10 @@ func placeLUN(s *catalog.State, targets []*catalog.Target, unit uuid.UUID, place
 		free := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.LUN(uint16(*number)) == nil })
 		return targets[max(free, 0)], *number // MapLUN refuses a number that is invalid or taken
 	}
-	if place.former {
-		for _, at := range s.FormerLUNs(unit) {
-			i := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.Name == at.Target })
-			if i >= 0 {
-				return targets[i], int(at.Number)
-			}
+	if at, _ := place.formerLUN(s, targets[0].Host, unit); at != nil {
+		i := slices.IndexFunc(targets, func(t *catalog.Target) bool { return t.Name == at.Target })
+		if i >= 0 {
+			return targets[i], int(at.Number)
 		}
 	}
 	for _, n := range s.LUNsOf(unit) {
