@@ -95,9 +95,10 @@ func isMoving() bool { return read(root+moveFile) != "" }
 // drainTime is how long a map gets to complete the requests that it has queued.
 const drainTime = 5 * time.Second
 
-// preferringOldPaths runs f while multipath leaves new paths idle. Most adapters cannot send every
-// request that Linux has built for TCP, and Linux then retries it for ever. A map builds fitting
-// requests once it has an iSER path, so that path must stay idle for drainTime.
+// preferringOldPaths runs f while multipath leaves new paths idle. A request that was queued for
+// TCP can have gaps between its buffers, which most adapters cannot send, so it would hang on an iSER
+// path. Requests that are queued after the map has such a path have no gaps. The first iSER path
+// therefore stays idle for drainTime, while the old paths complete the earlier requests.
 func (h *Host) preferringOldPaths(ctx context.Context, f func() error) error {
 	if h.ExternalConfig {
 		return f()

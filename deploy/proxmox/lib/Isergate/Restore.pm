@@ -90,9 +90,9 @@ sub check_movable ($old) {
     return;
 }
 
-# Runs a move to iSER while multipath leaves new paths idle. Most adapters cannot send every request
-# that Linux has built for TCP, and Linux then retries it for ever. A map builds fitting requests once
-# it has an iSER path, so that path must stay idle for $DRAIN_SECONDS.
+# Runs a move to iSER while multipath leaves new paths idle. A request that was queued for TCP can have
+# gaps between its buffers, and would hang on most adapters. So the first iSER path stays idle for
+# $DRAIN_SECONDS, while the old paths complete those requests. Later ones have no gaps.
 sub preferring_old_paths ($route, $old, $move) {
     my $file = host_file($MOVE_FILE);
     my $disks = () = paths($old);
