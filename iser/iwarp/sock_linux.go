@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/isergate/isergate/iser/internal/nowait"
+	"github.com/isergate/isergate/internal/nowait"
 )
 
 // maxIovec is the most pieces of one writev.

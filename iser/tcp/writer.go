@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/isergate/isergate/internal/nowait"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
@@ -33,7 +34,7 @@ var errBacklog = errors.New("tcp: the peer does not read")
 // somebody is writing already, who then takes that along. This is what batches small PDUs.
 type writer struct {
 	nc  net.Conn
-	sys *system // nil: package net writes
+	sys *nowait.Socket // nil: package net writes
 
 	mu   sync.Mutex
 	cond sync.Cond // queue shrank, or writing ended
@@ -83,7 +84,7 @@ func (w *writer) fail(err error) {
 	}
 }
 
-func (w *writer) init(nc net.Conn, sys *system) {
+func (w *writer) init(nc net.Conn, sys *nowait.Socket) {
 	w.nc, w.sys = nc, sys
 	w.cond.L = &w.mu
 	w.segment = loginSegment
@@ -218,7 +219,8 @@ func (w *writer) flushTogether(others bool) {
 // write writes all of b. It belongs to the one who is writing.
 func (w *writer) write(b []byte) error {
 	if w.sys != nil {
-		return w.sys.write(b)
+		_, err := w.sys.Write(b)
+		return err
 	}
 	_, err := w.nc.Write(b)
 	return err

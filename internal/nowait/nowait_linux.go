@@ -41,6 +41,13 @@ func Writev(fd uintptr, v []unix.Iovec) (int, syscall.Errno) {
 	return count(n, errno)
 }
 
+// Queued returns the bytes in a queue of a socket. The request is unix.SIOCINQ or unix.SIOCOUTQ.
+func Queued(fd uintptr, request uint) (int, syscall.Errno) {
+	var n int32
+	_, _, errno := syscall.RawSyscall(unix.SYS_IOCTL, fd, uintptr(request), uintptr(unsafe.Pointer(&n)))
+	return count(uintptr(n), errno)
+}
+
 func count(n uintptr, errno syscall.Errno) (int, syscall.Errno) {
 	if errno != 0 {
 		return 0, errno
