@@ -20,10 +20,17 @@ var mutants = []mutant{
 	// An answer stands for its level (P1, P3).
 	{
 		name: "a batch of the journal is not synced",
-		file: "cache/journal/commit.go",
+		file: "cache/journal/write.go",
 		from: "took, err = j.timed(s.out.SyncData)",
 		to:   "took, err = j.timed(func() error { return nil })",
 		test: powerCut,
+	},
+	{
+		name: "the journal's disk thread does not sync",
+		file: "cache/internal/diskthread/task_linux.go",
+		from: "unix.SYS_FDATASYNC",
+		to:   "unix.SYS_GETPID",
+		test: journal("TestFailedSyncOnThreadIsFinal"),
 	},
 	{
 		name: "a write is acknowledged before the journal has it",

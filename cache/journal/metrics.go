@@ -13,6 +13,7 @@ type metrics struct {
 	syncDuration prometheus.Histogram
 	batchBytes   prometheus.Histogram
 	batchEntries prometheus.Histogram
+	inline       prometheus.Counter
 	waits        prometheus.Counter
 	corrupt      prometheus.Counter
 	spilled      prometheus.Counter
@@ -35,6 +36,10 @@ func newMetrics(j *Journal) *metrics {
 			Name:    "isergate_journal_batch_entries",
 			Help:    "Entries per batch, made durable by one sync.",
 			Buckets: prometheus.ExponentialBuckets(1, 2, 12),
+		}),
+		inline: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "isergate_journal_inline_writes_total",
+			Help: "Writes that could not use the journal's disk thread, and so cost more CPU time.",
 		}),
 		waits: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "isergate_journal_reserve_waits_total",
@@ -59,7 +64,7 @@ func (m *metrics) register(j *Journal) error {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "isergate_journal_" + name, Help: help}, get)
 	}
 	for _, c := range []prometheus.Collector{
-		m.syncDuration, m.batchBytes, m.batchEntries, m.waits, m.corrupt, m.spilled,
+		m.syncDuration, m.batchBytes, m.batchEntries, m.inline, m.waits, m.corrupt, m.spilled,
 		gauge("spill_bytes", "Size of the spill files, which hold records of volumes that cannot upload.", func() float64 {
 			return float64(j.SpillBytes())
 		}),
