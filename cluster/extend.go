@@ -49,8 +49,9 @@ func (m *Member) needsExtension() bool {
 	if e == nil || left <= 0 || left > m.opt.Lease/2 {
 		return false
 	}
-	slowest := max(m.commitPace(), Pace(m.pace.own().slowest()))
-	stalled, tolerated := max(e.disk.busy(), m.opt.Stalled()), m.Pace().Write(m.opt.slowNodeTimeout()-m.opt.Lease)
+	journal := m.opt.Stalled() // one stalled write delays the renewal, even if the probes are fast
+	slowest := max(m.commitPace(), Pace(m.pace.own().slowest()), Pace(journal))
+	stalled, tolerated := max(e.disk.busy(), journal), m.Pace().Write(m.opt.slowNodeTimeout()-m.opt.Lease)
 	return slowest.Lease(0) > m.opt.Lease && stalled <= tolerated
 }
 
