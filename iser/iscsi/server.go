@@ -152,6 +152,7 @@ func (s *Server) accept(dm Datamover, p *Portal) {
 		host = remote
 	}
 	c := &conn{srv: s, dm: dm, portal: p, stopped: make(chan struct{}), log: s.opt.Logger.With("remote", remote)}
+	c.pulse.interval, c.pulse.beat = s.opt.Heartbeat, c.windowUpdate
 	s.mu.Lock()
 	limit := ""
 	switch {
