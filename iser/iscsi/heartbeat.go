@@ -32,10 +32,11 @@ func (h *heartbeat) start() {
 	}
 	before := h.sent.Load()
 	time.AfterFunc(h.interval, func() {
-		if h.waiting.Load() > 0 && h.sent.Load() == before {
+		silent := h.waiting.Load() > 0 && h.sent.Load() == before
+		h.running.Store(false)
+		h.start() // the beat counts for the next interval, because iSER allows only three in a row
+		if silent {
 			h.beat()
 		}
-		h.running.Store(false)
-		h.start()
 	})
 }

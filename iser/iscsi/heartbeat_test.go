@@ -26,7 +26,7 @@ func TestHeartbeatFillsOnlySilentWaits(t *testing.T) {
 			h.begin()
 			h.begin()
 			time.Sleep(10 * time.Second)
-			expect(10, "while two commands wait")
+			expect(5, "while two commands wait")
 			h.end()
 			for range 20 {
 				h.sent.Add(1)

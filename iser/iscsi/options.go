@@ -49,8 +49,8 @@ type Options struct {
 	// then be silent before it is closed. Defaults 10 s and 20 s; a negative PingInterval turns pings off.
 	PingInterval time.Duration
 	PingTimeout  time.Duration
-	// Heartbeat is how often a connection that waits for write data sends a NOP-In, unless it has sent
-	// something else. The longest silence is twice as long. The default is to send none.
+	// Heartbeat makes a connection that waits for write data send a NOP-In after a silence of one to
+	// two times this length. The default is to send none.
 	Heartbeat time.Duration
 	// AbortWait is how long a command that was aborted may wait for its initiator to read, or to answer. Then the initiator's connection is
 	// closed: a reset of the unit, and PREEMPT AND ABORT, wait until the memory of that command is nobody's. Default 5 s.
