@@ -15,8 +15,8 @@
 # make test-race-sites  only the scenarios and simulated sites under the race detector
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
-# make bench   I/O beside Ceph, tgt and the last release, in about 15 minutes; BENCHFLAGS=-help lists the options
-# make figures measures and rewrites the figures in the manual and the README
+# make bench   one round of I/O beside Ceph and the last release, in about 25 minutes; BENCHFLAGS=-help lists the options
+# make figures measures three rounds, and rewrites the figures in the manual and the README
 # make reference-site  simulates the reference site, and rewrites its bill there, in over an hour
 # make reference-locks only its versions and locks, in about ten minutes
 # make reference-reads only its reads, in about four minutes
@@ -147,7 +147,7 @@ bench: build
 FIGURES ?= bin/figures/$(shell git rev-parse --short HEAD)
 .PHONY: figures
 figures: build
-	$(BENCH) -figures $(FIGURES) $(BENCHFLAGS)
+	$(BENCH) -figures $(FIGURES) -rounds 3 $(BENCHFLAGS)
 
 .PHONY: reference-site reference-reads reference-locks
 reference-locks:

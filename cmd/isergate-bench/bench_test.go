@@ -62,12 +62,12 @@ func small(t *testing.T) Options {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	return Options{Isergate: binary, Dir: dir, Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: minJournal, Lease: 4 * time.Second, NoTgt: true, smallVolumes: 3}
+	return Options{Isergate: binary, Dir: dir, Rounds: 1, Time: 50 * time.Millisecond, Size: 16 << 20, Journal: minJournal, Lease: 4 * time.Second, NoTgt: true, StolenPercent: 100, smallVolumes: 3, maxWindows: 3}
 }
 
 func TestRunSteady(t *testing.T) {
 	o := small(t)
-	o.Parts.Steady, o.Cases = true, "read|write|commit|mixed"
+	o.Parts.Steady, o.Targets = true, "owner,owner-iser,owner-own-client,forwarded,ceph,release-owner,isergate,own-client,iser,compressible,tgt,full-cache"
 	o.Progress = t.Output()
 	r, err := run(t.Context(), o)
 	if err != nil {
@@ -75,11 +75,11 @@ func TestRunSteady(t *testing.T) {
 	}
 	noneLeft(t, o.Dir)
 	for _, w := range workloads {
-		if w.mode == pause {
+		if !w.timed() {
 			continue
 		}
-		for _, name := range w.targets {
-			absent := slices.Contains([]string{release, peerTgt, releaseOwner, peerCeph}, name)
+		for _, name := range slices.Concat(w.targets, w.onRequest) {
+			absent := slices.Contains([]string{peerTgt, releaseOwner, peerCeph}, name) || !slices.Contains(o.selectedTargets(nil), name)
 			if m := r.series(w, name).Median; absent == (m.Operations > 0 && m.P99 > 0) {
 				t.Errorf("%s on %s: %+v", w.name, name, m)
 			}
@@ -98,7 +98,7 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"-figures", "saved", "-size", "16MiB"}, {"surplus"}, {"-nonsense"}} {
+	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-stolen", "101"}, {"-stolen", "NaN"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"-figures", "saved", "-size", "16MiB"}, {"surplus"}, {"-nonsense"}} {
 		var problems bytes.Buffer
 		if err := command(t.Context(), args, &problems, &problems); !errors.Is(err, errUsage) || problems.Len() == 0 {
 			t.Errorf("%q: %v, %s", args, err, &problems)
@@ -119,10 +119,10 @@ func TestMedianAndRatios(t *testing.T) {
 	var r Report
 	for round := range 3 { // the machine slows down from round to round; the ratio stays
 		slow := float64(int(1) << round)
-		r.add(workloads[0], peerTgt, Sample{PerSecond: 100 / slow}, nil)
-		r.add(workloads[0], ours, Sample{PerSecond: 200 / slow}, map[string]float64{"busy": 5 * slow, "idle": 0.1})
+		r.add(workloads[0], peerTgt, Sample{PerSecond: 100 / slow})
+		r.add(workloads[0], ours, Sample{PerSecond: 200 / slow})
 	}
-	for _, want := range []string{"| 100 IOPS |", "| 2.00 (2.00–2.00) |", "| `busy` 10.0 | 100,000 |"} {
+	for _, want := range []string{"| 100 IOPS (50.0–200) |", "| 2.00 (2.00–2.00) |"} {
 		if !strings.Contains(r.markdown(), want) {
 			t.Errorf("the report lacks %q:\n%s", want, r.markdown())
 		}

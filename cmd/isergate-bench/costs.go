@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/isergate/isergate/iser/initiator/bench"
 )
 
 // costs is what a site has used. A count stays 0 if the kernel does not keep it.
@@ -22,12 +20,8 @@ const (
 )
 
 func (s *site) costs(ctx context.Context) (c costs, err error) {
-	for _, g := range s.nodes {
-		metrics, err := g.metrics(ctx)
-		if err != nil {
-			return c, err
-		}
-		c[downloaded] += metrics.sum("isergate_object_bytes_total", `op="get`)
+	if c[downloaded], err = downloads(ctx, s.nodes); err != nil {
+		return c, err
 	}
 	used, err := s.cpu()
 	if err != nil {
@@ -46,6 +40,32 @@ func (s *site) costs(ctx context.Context) (c costs, err error) {
 	return c, err
 }
 
+// costsSince leaves out the CPU time of its own scrape.
+func (s *site) costsSince(ctx context.Context, before costs) (costs, error) {
+	used, err := s.cpu()
+	if err != nil {
+		return costs{}, err
+	}
+	c, err := s.costs(ctx)
+	c[cpuMicros] = micros(used)
+	for i := range c {
+		c[i] -= before[i]
+	}
+	return c, err
+}
+
+// downloads returns the bytes that the nodes have read from the bucket.
+func downloads(ctx context.Context, nodes []*gateway) (sum float64, _ error) {
+	for _, g := range nodes {
+		metrics, err := g.metrics(ctx)
+		if err != nil {
+			return 0, err
+		}
+		sum += metrics.sum("isergate_object_bytes_total", `op="get`)
+	}
+	return sum, nil
+}
+
 // cpu returns the CPU time of all servers.
 func (s *site) cpu() (sum time.Duration, _ error) {
 	for _, p := range s.processes {
@@ -58,39 +78,23 @@ func (s *site) cpu() (sum time.Duration, _ error) {
 	return sum, nil
 }
 
-// tally sums the passes of one sample.
+// tally is the outcome of one job.
 type tally struct {
-	operations         uint64
-	elapsed, clientCPU time.Duration
-	latencies          bench.Histogram
-	costs              costs
-	serial             map[string]float64 // µs per operation
+	measured window // gives the rate and the latencies
+	unsteady bool
+
+	// Of the whole job, with its warm-up.
+	operations uint64
+	clientCPU  time.Duration
+	costs      costs
 }
 
-func (t *tally) add(r *bench.Result, err error) error {
-	if err == nil {
-		t.operations += r.Operations
-		t.elapsed += r.Elapsed
-		t.clientCPU += r.CPU
-		t.latencies.Merge(r.Histogram)
-	}
-	return err
-}
-
-// setSerial takes the CPU times of a profile that began with the only pass so far.
-func (t *tally) setSerial(used map[string]time.Duration, profiled time.Duration) {
-	operations := float64(t.operations) * min(1, profiled.Seconds()/t.elapsed.Seconds())
-	t.serial = map[string]float64{}
-	for function, d := range used {
-		t.serial[function] = micros(d) / operations
-	}
-}
-
-func (t *tally) sample(block int) Sample {
-	n := float64(max(t.operations, 1))
-	size, seconds := n*float64(block), t.elapsed.Seconds()
-	return Sample{Operations: t.operations, PerSecond: n / seconds, MBPerSecond: size / seconds / 1e6,
-		P50: micros(t.latencies.Quantile(0.5)), P99: micros(t.latencies.Quantile(0.99)), Max: micros(t.latencies.Quantile(1)),
+func (t tally) sample(block int) Sample {
+	w, n := t.measured, float64(max(t.operations, 1))
+	size := n * float64(block)
+	return Sample{Operations: w.operations, PerSecond: w.rate(), MBPerSecond: w.rate() * float64(block) / 1e6,
+		P50: micros(w.latencies.Quantile(0.5)), P99: micros(w.latencies.Quantile(0.99)), Max: micros(w.latencies.Quantile(1)),
 		CPUPerOp: t.costs[cpuMicros] / n, ClientCPUPerOp: micros(t.clientCPU) / n,
-		DiskWritten: t.costs[diskWritten] / size, DiskRead: t.costs[diskRead] / size, Downloaded: t.costs[downloaded] / size}
+		DiskWritten: t.costs[diskWritten] / size, DiskRead: t.costs[diskRead] / size, Downloaded: t.costs[downloaded] / size,
+		Seconds: w.elapsed.Seconds(), Stolen: w.ticks.stolenShare(), Unsteady: t.unsteady}
 }

@@ -3,8 +3,8 @@
 //
 // # Parts
 //
-//   - steady: I/O and pauses on aged data. workloads.go lists the workloads, and targets.go the
-//     targets. ageing.go has the evidence that a node compacts.
+//   - steady: I/O and failovers on aged data. workloads.go lists the workloads, and targets.go the
+//     targets. sample.go takes one sample, and verdicts.go judges a run.
 //   - aged: BenchmarkAgedVolume of package cache. It measures the source tree, not -isergate.
 //   - fleet: creation and failover of many volumes, once. Sessions retry unit attentions at once.
 //

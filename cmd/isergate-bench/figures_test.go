@@ -48,11 +48,11 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 		}
 		return len(p), nil
 	})
-	if err := figures(interrupted, "saved", o, io.Discard); !errors.Is(err, context.Canceled) || strings.Contains(read(performancePage), "1 × 50ms") {
+	if err := figures(interrupted, "saved", o, io.Discard); !errors.Is(err, context.Canceled) || strings.Contains(read(performancePage), "at least 50ms") {
 		t.Fatalf("want a cancellation, and no partial table: %v", err)
 	}
 	noneLeft(t, o.Dir)
-	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !strings.Contains(read(performancePage), "1 × 50ms") {
+	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !strings.Contains(read(performancePage), "at least 50ms") {
 		t.Fatalf("the continued run did not reach the page: %v", err)
 	}
 	o.Parts, o.Again, o.Cases = Parts{Steady: true}, true, "read-memory"
@@ -67,11 +67,6 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 	for _, want := range []string{"777.0 s", "| 7.77 |"} {
 		if !strings.Contains(read(performancePage), want) {
 			t.Errorf("%s lacks %q", performancePage, want)
-		}
-	}
-	for _, mark := range []string{"bench variants", "bench serial"} {
-		if err := replaceInFile(performancePage, marked(mark, nil)); err != nil {
-			t.Error(err)
 		}
 	}
 	o.Journal *= 2

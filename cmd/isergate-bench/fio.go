@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os/exec"
 	"strings"
@@ -29,6 +30,9 @@ func (j job) fioArgs() []string {
 		args = append(args, runtime)
 	default:
 		args = append(args, runtime, "--time_based", "--norandommap")
+	}
+	if j.recorder != nil {
+		args = append(args, fmt.Sprintf("--status-interval=%dms", j.recorder.interval.Milliseconds()))
 	}
 	if j.commits() {
 		args = append(args, "--fsync=1")
@@ -56,23 +60,67 @@ func (j job) runFio(ctx context.Context) (*bench.Result, error) {
 	ctx, cancel := context.WithTimeout(ctx, j.duration+patience)
 	defer cancel()
 	var warnings bytes.Buffer
+	out := &fioOutput{recorder: j.recorder}
 	cmd := exec.CommandContext(ctx, j.fio, j.fioArgs()...)
-	cmd.Env, cmd.Stderr = cephEnv(j.cephConf), &warnings
-	out, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("fio: %w: %.500s%.500s", cmp.Or(ctx.Err(), err), &warnings, out)
+	cmd.Env, cmd.Stdout, cmd.Stderr = cephEnv(j.cephConf), out, &warnings
+	err := cmd.Run()
+	if recorded(ctx) {
+		err = nil // it was killed
+	} else if err != nil {
+		err = cmp.Or(ctx.Err(), err)
 	}
-	r, latencies, err := parseFio(out)
-	if err != nil {
-		return nil, err
+	if err == nil && out.result == nil {
+		err = errors.New("no report")
 	}
+	if err = errors.Join(out.err, err); err != nil {
+		return nil, fmt.Errorf("fio: %w: %.500s%.500s", err, &warnings, out.text)
+	}
+	r := out.result
 	r.CPU, r.Histogram = cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime(), new(bench.Histogram)
-	for latency, count := range latencies {
-		for range count {
-			r.Histogram.Record(latency)
-		}
-	}
+	recordAll(r.Histogram, out.latencies)
 	return r, nil
+}
+
+// fioOutput reads fio's reports as they arrive. Each counts from the start of the job.
+type fioOutput struct {
+	recorder *recorder // gets what each report adds; may be nil
+	text     []byte    // after the last whole report
+	err      error
+
+	// Of the last report.
+	result    *bench.Result
+	latencies map[time.Duration]uint64
+}
+
+// Write implements io.Writer.
+func (o *fioOutput) Write(p []byte) (int, error) {
+	const end = "\n}\n" // inner braces are indented
+	o.text = append(o.text, p...)
+	for o.err == nil {
+		i := bytes.Index(o.text, []byte(end))
+		if i < 0 {
+			return len(p), nil
+		}
+		o.err = o.report(o.text[:i+len(end)])
+		o.text = o.text[i+len(end):]
+	}
+	return 0, o.err
+}
+
+func (o *fioOutput) report(text []byte) error {
+	result, latencies, err := parseFio(text)
+	if err != nil {
+		return err
+	}
+	if o.recorder != nil {
+		added := map[time.Duration]uint64{}
+		for latency, count := range latencies {
+			added[latency] = count - min(count, o.latencies[latency])
+		}
+		o.recorder.addWindow(added)
+	}
+	o.result, o.latencies = result, latencies
+	return nil
 }
 
 // fioDirection is fio's report of either reads or writes.

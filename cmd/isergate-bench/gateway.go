@@ -43,8 +43,6 @@ type gateway struct {
 	process *process
 	client  *api.Client
 	portal  string
-
-	compactedEarly float64 // bytes that compaction uploaded before ageing
 }
 
 // newGateway makes a configuration and starts isergate with it. What is not in the configuration has the default; more is YAML that continues its cache section.

@@ -21,7 +21,7 @@ type Options struct {
 	Fio      string        `json:"-"`
 	Dir      string        `json:"-"` // where the data of all targets goes, in a directory that is removed again
 	Rounds   int           `json:"rounds"`
-	Time     time.Duration `json:"time_ns"`            // of one workload on one target in one round
+	Time     time.Duration `json:"time_ns"`            // the least that a steady rate covers
 	Size     int64         `json:"size_bytes"`         // of the data volume
 	Journal  int64         `json:"journal_bytes"`      // of a gateway
 	Volumes  int           `json:"volumes"`            // of the fleet part
@@ -35,7 +35,10 @@ type Options struct {
 	Again    bool          `json:"-"`                 // discard the saved results of what is selected
 	Progress io.Writer     `json:"-"`
 
-	smallVolumes int // tests use fewer; 0: the usual number
+	// StolenPercent is the share of stolen CPU time above which a sample is repeated.
+	StolenPercent float64 `json:"stolen_percent"`
+
+	smallVolumes, maxWindows int // tests use fewer; 0: the usual number
 
 	// Unused, but part of the released API.
 	Destage, TierSize, Dirty int64         `json:"-"`

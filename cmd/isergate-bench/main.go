@@ -63,8 +63,9 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.StringVar(&o.Against, "against", "", "the `binary` of the last release")
 	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi and rbd engines")
 	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about 24 times the journal (default $TMPDIR)")
-	flags.IntVar(&o.Rounds, "rounds", 1, "rounds; figures are medians of them")
-	flags.DurationVar(&o.Time, "time", 5*time.Second, "length of one workload on one target in one round")
+	flags.IntVar(&o.Rounds, "rounds", 1, "rounds; figures are their median and range")
+	flags.DurationVar(&o.Time, "time", 5*time.Second, "the least time that a steady rate covers; a workload runs for at most 12 times as long")
+	flags.Float64Var(&o.StolenPercent, "stolen", defaultStolenPercent, "repeat a sample if the hypervisor took more than this `percentage` of the CPU time, or twice as much with large blocks")
 	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal; all other sizes scale with it")
 	flags.TextVar(&size, "size", size, "`bytes` of the data volume; 0 means three times the journal")
 	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part")
@@ -72,8 +73,8 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.BoolVar(&quick, "quick", false, "change the defaults to -rounds 1 -time 2s -journal 256MiB -volumes 20")
 	flags.StringVar(&o.Cases, "cases", "", "a regular `expression` that selects among the workloads "+strings.Join(workloadKeys(), ", "))
 	flags.StringVar(&o.Targets, "targets", "", "run -cases, or else their usual workloads, on this `list` of "+strings.Join(targetNames(), ", "))
-	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O and pauses on aged data), aged (fragmented volumes) and fleet (failover of many volumes)")
-	flags.StringVar(&o.Profile, "profile", "", "write CPU profiles of the gateways to this `directory`, as WORKLOAD.TARGET.NODE.cpu")
+	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O and failovers on aged data), aged (fragmented volumes) and fleet (failover of many volumes)")
+	flags.StringVar(&o.Profile, "profile", "", "run each workload once more, untimed, and write CPU profiles of the gateways to this `directory`, as WORKLOAD.TARGET.NODE.cpu")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the tables to this `file`, - for standard output; in an existing file, replace the text between their marks")
 	flags.StringVar(&figuresDir, "figures", "", "rewrite the figures of "+performancePage+" and "+readmePage+"; save each result in this `directory`, and measure only what it lacks")
@@ -183,6 +184,9 @@ func (o *Options) validate() error {
 	}
 	if o.Time < 50*time.Millisecond || o.Time > time.Hour {
 		errs = append(errs, fmt.Errorf("-time %v is outside 50ms to 1h", o.Time))
+	}
+	if !(o.StolenPercent >= 0 && o.StolenPercent <= 100) {
+		errs = append(errs, fmt.Errorf("-stolen %v is outside 0 to 100", o.StolenPercent))
 	}
 	if o.Size < 16<<20 || o.Size%(8<<20) != 0 {
 		errs = append(errs, errors.New("-size must be a multiple of 8 MiB, at least 16 MiB"))

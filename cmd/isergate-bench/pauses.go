@@ -76,8 +76,8 @@ func (s *site) measurePause(ctx context.Context, x cell) error {
 			m.OthersMax = max(m.OthersMax, micros(hosts[n].longest))
 		}
 	}
-	s.report.add(x.workload, x.target.name, m, nil)
-	s.say("%-34s %-13s its volume %s, the others %s, lease %v", x.workload.name, x.target.name, seconds(m.Max), seconds(m.OthersMax), g.lease)
+	s.report.add(x.workload, x.target.name, m)
+	s.say("%-34s %-16s its volume %s, the others %s, lease %v", x.workload.name, x.target.name, seconds(m.Max), seconds(m.OthersMax), g.lease)
 	if err = s.save(); err == nil && !f.restart {
 		err = g.restart(ctx)
 	}

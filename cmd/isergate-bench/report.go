@@ -30,7 +30,7 @@ type Sample struct {
 	P50         float64 `json:"p50_us"` // 0: not measured
 	P99         float64 `json:"p99_us"`
 	Max         float64 `json:"max_us,omitempty"`
-	// CPU of the target's processes until the writes are uploaded, and of the load generator.
+	// CPU of the target's processes until the writes are uploaded and collected, and of the load generator.
 	CPUPerOp       float64 `json:"cpu_us_per_operation"`
 	ClientCPUPerOp float64 `json:"client_cpu_us_per_operation,omitempty"`
 	// Bytes for each byte that the host moved.
@@ -43,10 +43,26 @@ type Sample struct {
 	OthersMax    float64 `json:"others_max_us,omitempty"`
 	LeaseSeconds float64 `json:"lease_seconds,omitempty"`
 
+	// Seconds is the length of the period that gives the rate, and Stolen the hypervisor's share of its CPU time.
+	Seconds float64 `json:"seconds,omitempty"`
+	Stolen  float64 `json:"stolen_share,omitempty"`
+	// Repeats counts the other attempts at this sample. Disturbed means that all had too much stolen time.
+	Repeats   int  `json:"repeats,omitempty"`
+	Disturbed bool `json:"disturbed,omitempty"`
+	Unsteady  bool `json:"unsteady,omitempty"` // the workload reached its time limit
+
 	// Unused, but part of the released API.
 	HitRatio, CPUPerGB, CPUPerOpSettled, CallsPerOp, SwitchesPerOp, DiskBytesPerOp, AllocsPerOp, ClientAllocsPerOp float64       `json:"-"`
 	Mirror                                                                                                         *MirrorSample `json:"-"`
 }
+
+// Figures of a sample.
+func perSecond(m Sample) float64      { return m.PerSecond }
+func mbPerSecond(m Sample) float64    { return m.MBPerSecond }
+func p99(m Sample) float64            { return m.P99 }
+func cpuPerOp(m Sample) float64       { return m.CPUPerOp }
+func clientCPUPerOp(m Sample) float64 { return m.ClientCPUPerOp }
+func diskMoved(m Sample) float64      { return m.DiskWritten + m.DiskRead }
 
 func micros(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
@@ -58,7 +74,8 @@ type Series struct {
 	// Slowest and Fastest are the extremes of PerSecond.
 	Slowest float64 `json:"slowest_per_second"`
 	Fastest float64 `json:"fastest_per_second"`
-	// Serial is the CPU per operation of each serial goroutine, in each round.
+
+	// Unused, but part of the released API.
 	Serial map[string][]float64 `json:"serial_cpu_us_per_operation,omitempty"`
 }
 
@@ -97,19 +114,13 @@ func (r *Report) forget(w workload, target string) {
 	}
 }
 
-func (r *Report) add(w workload, target string, m Sample, serial map[string]float64) {
+func (r *Report) add(w workload, target string, m Sample) {
 	s := r.series(w, target)
 	if s.Samples == nil {
 		r.Measurements, s.Slowest = append(r.Measurements, s), m.PerSecond
 	}
 	s.Samples = append(s.Samples, m)
 	s.Median, s.Slowest, s.Fastest = s.median(), min(s.Slowest, m.PerSecond), max(s.Fastest, m.PerSecond)
-	if s.Serial == nil {
-		s.Serial = map[string][]float64{}
-	}
-	for function, used := range serial {
-		s.Serial[function] = append(s.Serial[function], used)
-	}
 }
 
 // median returns the middle value; of an even number, the mean of the middle two.
@@ -122,37 +133,41 @@ func median(v []float64) float64 {
 	return (v[len(v)/2] + v[(len(v)-1)/2]) / 2
 }
 
+// values returns a figure of each round.
+func (s *Series) values(field func(Sample) float64) (v []float64) {
+	for _, m := range s.Samples {
+		v = append(v, field(m))
+	}
+	return v
+}
+
 // median returns the median of each field.
 func (s *Series) median() Sample {
-	of := func(field func(*Sample) float64) float64 {
-		v := make([]float64, len(s.Samples))
-		for i := range v {
-			v[i] = field(&s.Samples[i])
-		}
-		return median(v)
-	}
+	of := func(field func(Sample) float64) float64 { return median(s.values(field)) }
 	return Sample{
-		Operations:     uint64(of(func(s *Sample) float64 { return float64(s.Operations) })),
-		PerSecond:      of(func(s *Sample) float64 { return s.PerSecond }),
-		MBPerSecond:    of(func(s *Sample) float64 { return s.MBPerSecond }),
-		P50:            of(func(s *Sample) float64 { return s.P50 }),
-		P99:            of(func(s *Sample) float64 { return s.P99 }),
-		Max:            of(func(s *Sample) float64 { return s.Max }),
-		CPUPerOp:       of(func(s *Sample) float64 { return s.CPUPerOp }),
-		ClientCPUPerOp: of(func(s *Sample) float64 { return s.ClientCPUPerOp }),
-		DiskWritten:    of(func(s *Sample) float64 { return s.DiskWritten }),
-		DiskRead:       of(func(s *Sample) float64 { return s.DiskRead }),
-		Downloaded:     of(func(s *Sample) float64 { return s.Downloaded }),
-		CacheFill:      of(func(s *Sample) float64 { return s.CacheFill }),
-		OthersMax:      of(func(s *Sample) float64 { return s.OthersMax }),
-		LeaseSeconds:   of(func(s *Sample) float64 { return s.LeaseSeconds }),
+		Operations:     uint64(of(func(s Sample) float64 { return float64(s.Operations) })),
+		PerSecond:      of(perSecond),
+		MBPerSecond:    of(mbPerSecond),
+		P50:            of(func(s Sample) float64 { return s.P50 }),
+		P99:            of(p99),
+		Max:            of(func(s Sample) float64 { return s.Max }),
+		CPUPerOp:       of(cpuPerOp),
+		ClientCPUPerOp: of(clientCPUPerOp),
+		DiskWritten:    of(func(s Sample) float64 { return s.DiskWritten }),
+		DiskRead:       of(func(s Sample) float64 { return s.DiskRead }),
+		Downloaded:     of(func(s Sample) float64 { return s.Downloaded }),
+		CacheFill:      of(func(s Sample) float64 { return s.CacheFill }),
+		OthersMax:      of(func(s Sample) float64 { return s.OthersMax }),
+		LeaseSeconds:   of(func(s Sample) float64 { return s.LeaseSeconds }),
+		Seconds:        of(func(s Sample) float64 { return s.Seconds }),
+		Stolen:         of(func(s Sample) float64 { return s.Stolen }),
 	}
 }
 
-// roundRatios divides a's rate by b's in each round that measured both.
-func roundRatios(a, b *Series) (v []float64) {
+// roundRatios divides a figure of a by that of b, in each round that measured both.
+func roundRatios(a, b *Series, field func(Sample) float64) (v []float64) {
 	for i := range min(len(a.Samples), len(b.Samples)) {
-		if x, y := a.Samples[i].PerSecond, b.Samples[i].PerSecond; x > 0 && y > 0 {
+		if x, y := field(a.Samples[i]), field(b.Samples[i]); x > 0 && y > 0 {
 			v = append(v, x/y)
 		}
 	}
@@ -168,7 +183,7 @@ func (r *Report) json(w io.Writer) error {
 
 // text writes the report for people.
 func (r *Report) text(w io.Writer) error {
-	for _, s := range r.sections() {
+	for _, s := range append(r.sections(), r.verdicts()...) {
 		for _, t := range s.tables {
 			columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 			for _, row := range t {

@@ -31,14 +31,22 @@ const (
 type site struct {
 	*harness
 	setup
-	cephConf    string // the file, if the site is Ceph
-	nodes       []*gateway
-	processes   []*process
-	portals     []string
-	seed        uint64
-	aged        bool // the data volume has had no sequential writes since its ageing
-	ageingSteps int  // so far
+	cephConf  string // the file, if the site is Ceph
+	nodes     []*gateway
+	processes []*process
+	portals   []string
+	seed      uint64
+	layout    layout
 }
+
+// layout is how the data volume was last written.
+type layout int
+
+const (
+	sequential layout = iota
+	scattered
+	mixedLayout
+)
 
 // volume is one of a site's volumes.
 type volume struct {
@@ -65,10 +73,7 @@ func (s *site) dataBytes() (sum int64) {
 
 // cacheBytes returns the size of each node's read cache.
 func (s *site) cacheBytes() int64 {
-	size := int64(float64(s.dataBytes()) / cacheFill)
-	if s.smallCache {
-		size = s.dataBytes() / 10
-	}
+	size := int64(float64(s.dataBytes()) / s.fill())
 	return max(64, size>>20) << 20
 }
 
@@ -113,8 +118,8 @@ func (s *site) start(ctx context.Context, store *s3test.Server) error {
 	return s.startNodes(ctx, store)
 }
 
-// fill writes all data once, which wraps the journal, and half of the small volumes' data again.
-func (s *site) fill(ctx context.Context) error {
+// writeData writes all data once, which wraps the journal, and half of the small volumes' data again.
+func (s *site) writeData(ctx context.Context) error {
 	// Large writes would give tgt's file large pages, which slow its commits.
 	j := s.job(commit, 0)
 	j.workload = workload{pattern: bench.Write, block: 16 << 10, depth: 16}
@@ -127,11 +132,11 @@ func (s *site) fill(ctx context.Context) error {
 		if _, err := j.run(ctx); err != nil {
 			return err
 		}
-		if err := s.scatter(ctx, j, 64<<10, j.size/2); err != nil {
+		if err := j.scattering(64<<10, j.size/2).complete(ctx); err != nil {
 			return err
 		}
 	}
-	return errors.Join(s.pass(ctx, bench.Write, 0, s.o.Size), s.ignoreEarlyCompaction(ctx))
+	return s.pass(ctx, bench.Write, 0, s.o.Size)
 }
 
 func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error) {
@@ -139,7 +144,7 @@ func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error)
 	if s.o.Journal < 1<<30 {
 		settings += "  segment: 32MiB\n"
 	}
-	if s.smallCache {
+	if s.fill() == tenthFill {
 		settings += "  read_cache_memory: 16MiB\n"
 	}
 	settings += fmt.Sprintf("gc:\n  grace: %v\n", grace)

@@ -6,15 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
-	"time"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -27,9 +21,13 @@ type cell struct {
 // cells returns what the options select of a setup, in the order of measurement.
 func (h *harness) cells(c setup) (cells []cell) {
 	for _, w := range workloads {
-		names := h.o.selectedTargets(w.targets)
+		usual := w.targets
+		if usual == nil && h.o.Cases != "" {
+			usual = w.onRequest
+		}
+		names := h.o.selectedTargets(usual)
 		for _, t := range c.targets {
-			if h.o.Cases == "" && t.inTables() && !slices.Contains(w.targets, t.name) {
+			if h.o.Cases == "" && !t.usually(w) {
 				continue
 			}
 			if w.fits(c, t) && h.cases.MatchString(w.key) && slices.Contains(names, t.name) {
@@ -43,8 +41,10 @@ func (h *harness) cells(c setup) (cells []cell) {
 // due returns the cells that can be measured here and have fewer than rounds samples.
 func (h *harness) due(c setup, rounds int) []cell {
 	return slices.DeleteFunc(h.cells(c), func(x cell) bool {
+		samples := len(h.report.series(x.workload, x.target.name).Samples)
 		switch {
-		case len(h.report.series(x.workload, x.target.name).Samples) >= rounds:
+		case samples >= rounds:
+		case samples > 0 && x.workload.failsOver(): // its figure is a count
 		case c.released && h.o.Against == "":
 			h.note("The last release was not measured: name its binary with -against.")
 		case c.peer == peerTgt && (h.o.NoTgt || !canRunTgt()):
@@ -106,165 +106,19 @@ func (s *site) visit(ctx context.Context, rounds int, store *s3test.Server) erro
 		return err
 	}
 	s.say("writing %d MiB", s.dataBytes()>>20)
-	if err := s.fill(ctx); err != nil {
+	if err := s.writeData(ctx); err != nil {
 		return err
 	}
 	for _, x := range s.due(s.setup, rounds) {
 		measure := s.measure
 		if x.workload.mode == pause {
 			measure = s.measurePause
+		} else if x.workload.failsOver() {
+			measure = s.measureFailover
 		}
 		if err := measure(ctx, x); err != nil {
 			return fmt.Errorf("%s on %s: %w", x.workload.key, x.target.name, err)
 		}
 	}
 	return nil
-}
-
-// jobs returns the jobs of a cell. The costs are attributed to the last.
-func (s *site) jobs(x cell) ([]job, error) {
-	j := s.job(x.workload.mode, x.target.hop)
-	j.workload, j.iser = x.workload, x.target.iser
-	if !x.target.ownClient {
-		j.fio = s.o.Fio
-	}
-	if x.target.name == compressible {
-		program, err := os.ReadFile(s.o.Isergate)
-		if err != nil {
-			return nil, err
-		}
-		// The second half has compressed debugging information.
-		if j.data = program[:len(program)/2]; len(j.data) <= bulkNeighbour.block {
-			return nil, fmt.Errorf("%s is too small to serve as compressible data: give -isergate the binary itself", s.o.Isergate)
-		}
-	}
-	switch quarter := s.o.Size / 4; j.mode {
-	case besideBulk:
-		bulk, err := s.jobs(cell{bulkNeighbour, x.target})
-		return append([]job{j}, bulk...), err
-	case firstRead:
-		j.offset, j.size = 3*quarter, quarter
-	case fromMemory:
-		j.size = quarter
-	}
-	return []job{j}, nil
-}
-
-// prepare ages the data if necessary, and puts it where the job expects it.
-func (s *site) prepare(ctx context.Context, j job) (err error) {
-	if !s.aged {
-		if err := s.age(ctx); err != nil {
-			return err
-		}
-		s.aged = true
-	}
-	switch j.mode {
-	case firstRead:
-		err = s.pass(ctx, bench.Write, j.offset, j.size)
-	case fromMemory:
-		err = s.pass(ctx, bench.Read, j.offset, j.size)
-	case fromDisk:
-		err = errors.Join(s.quiesce(ctx, j), s.evict())
-	case skewed: // the cache learns the hot set
-		j.duration = s.o.Time / 4
-		_, err = j.run(ctx)
-	}
-	return err
-}
-
-// measure adds one sample to a cell. First reads take several passes if they run out of new data.
-func (s *site) measure(ctx context.Context, x cell) error {
-	jobs, err := s.jobs(x)
-	if err != nil {
-		return err
-	}
-	length := s.o.Time
-	var fill float64
-	tallies := make([]tally, len(jobs))
-	for left := length; left > length/10; left = length - tallies[0].elapsed {
-		if err := s.prepare(ctx, jobs[0]); err != nil {
-			return err
-		}
-		if fill, err = s.lowestFill(ctx); err != nil {
-			return err
-		}
-		if err := s.runJobs(ctx, x, jobs, left, tallies); err != nil {
-			return err
-		}
-	}
-	if err := s.checkPlacement(ctx); err != nil {
-		return err
-	}
-	for i, j := range jobs {
-		m := tallies[i].sample(j.block)
-		m.CacheFill = fill
-		if j.pattern == bench.Write && !j.commits() {
-			s.aged = false
-		}
-		s.report.add(j.workload, x.target.name, m, tallies[i].serial)
-		s.say("%-34s %-13s %6.0f/s %5.0f MB/s  p99 %8s  CPU %.1f µs, client %.1f  per byte: written %.2f, read %.2f, downloaded %.2f  cache %.0f%%",
-			j.name, x.target.name, m.PerSecond, m.MBPerSecond, micro(m.P99), m.CPUPerOp, m.ClientCPUPerOp, m.DiskWritten, m.DiskRead, m.Downloaded, 100*fill)
-	}
-	return s.save()
-}
-
-// runJobs runs the jobs at once, and adds the results to their tallies.
-func (s *site) runJobs(ctx context.Context, x cell, jobs []job, d time.Duration, tallies []tally) error {
-	last := &tallies[len(jobs)-1]
-	before, err := s.costs(ctx)
-	if err != nil {
-		return err
-	}
-	var clients, background errgroup.Group
-	var done atomic.Bool
-	if x.workload.mode == fromDisk {
-		background.Go(func() (err error) {
-			for ; err == nil && !done.Load(); time.Sleep(100 * time.Millisecond) {
-				err = s.evict()
-			}
-			return err
-		})
-	}
-	profiled := d.Truncate(time.Second)
-	if x.workload.mode == firstRead { // a pass can end early
-		profiled = min(profiled, 2*time.Second)
-	}
-	var serial map[string]time.Duration
-	wanted := s.o.Profile != "" || s.copies == 1 || x.target.name == forwarded // see serialTable
-	if wanted && profiled > 0 && last.operations == 0 {
-		background.Go(func() (err error) {
-			serial, err = s.profile(ctx, x.workload.key+"."+x.target.name, profiled)
-			return err
-		})
-	}
-	began := time.Now()
-	for i, j := range jobs {
-		s.seed++
-		j.duration, j.seed = d, s.seed
-		clients.Go(func() error { return tallies[i].add(j.run(ctx)) })
-	}
-	err = clients.Wait()
-	idle := time.Since(began) - last.elapsed // of a first pass, mostly while fio starts
-	done.Store(true)
-	if err := errors.Join(err, background.Wait()); err != nil {
-		return err
-	}
-	if serial != nil {
-		last.setSerial(serial, max(profiled-idle, profiled/2))
-	}
-	if x.workload.pattern.Writes() {
-		if err := s.quiesce(ctx, jobs[len(jobs)-1]); err != nil {
-			return err
-		}
-	}
-	used, err := s.cpu() // without the scrape that follows
-	if err != nil {
-		return err
-	}
-	after, err := s.costs(ctx)
-	after[cpuMicros] = micros(used)
-	for i := range after {
-		last.costs[i] += after[i] - before[i]
-	}
-	return err
 }

@@ -1,12 +1,9 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"iter"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -36,23 +33,27 @@ func (r *Report) sections() (out []section) {
 	measured := "Measured " + r.Machine.provenance() + "."
 	add("cluster", r.clusterTable(), measured, r.conditions(owner, releaseOwner, "Ceph", r.Machine.Ceph))
 	add("cluster costs", r.clusterCostTable())
+	add("transports", r.transportTable())
 	add("pauses", r.pauseTable())
+	add("failover", r.failoverTable())
 	add("steady", r.steadyTable(), measured, r.conditions(ours, release, "tgt", r.Machine.Tgt))
 	add("variants", r.variantTable())
 	add("costs", r.costTable())
-	add("serial", r.serialTable())
 	add("aged", r.agedTable(), measured)
 	add("fleet", r.fleetTable(), measured)
 	if len(out) > 0 {
-		out[0].about = append(out[0].about, r.Notes...)
+		out[0].about = append(out[0].about, r.remarks()...)
 	}
 	return out
 }
 
+// remarks say what a run lacks.
+func (r *Report) remarks() []string { return slices.Concat(r.Notes, r.doubts()) }
+
 // conditions states the sizes and programs behind a main table, and the fill that the nodes reported.
 func (r *Report) conditions(current, released, peer, peerVersion string) string {
 	o := r.Options
-	text := fmt.Sprintf("Journal: %v. Data volume: %v. Each workload ran for %d × %v on each target.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time)
+	text := fmt.Sprintf("Journal: %v. Data volume: %v. Rounds: %d. Each steady rate covers at least %v.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time)
 	for _, program := range [][2]string{{"Client", r.Machine.Fio}, {peer, peerVersion}} {
 		if program[1] != "" {
 			text += fmt.Sprintf(" %s: %s.", program[0], program[1])
@@ -64,7 +65,7 @@ func (r *Report) conditions(current, released, peer, peerVersion string) string 
 			fills = append(fills, 100*s.Median.CacheFill)
 		}
 		if fills != nil {
-			text += fmt.Sprintf("\n%s resident data was %.0f%% to %.0f%% of the cache before each row.", v[1], slices.Min(fills), slices.Max(fills))
+			text += fmt.Sprintf("\n%s emptiest cache was %.0f%% to %.0f%% full before the rows for 90%%.", v[1], slices.Min(fills), slices.Max(fills))
 		}
 	}
 	return text
@@ -72,58 +73,93 @@ func (r *Report) conditions(current, released, peer, peerVersion string) string 
 
 // measured yields the I/O workloads for which a target has all rounds.
 func (r *Report) measured(target string) iter.Seq2[workload, *Series] {
-	return r.complete(target, false)
+	return r.complete(target, workload.timed)
 }
 
 // pauses yields the faults for which a target has all rounds.
-func (r *Report) pauses(target string) iter.Seq2[workload, *Series] { return r.complete(target, true) }
+func (r *Report) pauses(target string) iter.Seq2[workload, *Series] {
+	return r.complete(target, func(w workload) bool { return w.mode == pause })
+}
 
-func (r *Report) complete(target string, pauses bool) iter.Seq2[workload, *Series] {
+func (r *Report) complete(target string, wanted func(workload) bool) iter.Seq2[workload, *Series] {
 	return func(yield func(workload, *Series) bool) {
 		for _, w := range workloads {
-			if s := r.series(w, target); (w.mode == pause) == pauses && len(s.Samples) >= max(1, r.Options.Rounds) && !yield(w, s) {
+			s := r.series(w, target)
+			if wanted(w) && len(s.Samples) >= max(1, r.Options.Rounds) && !yield(w, s) {
 				return
 			}
 		}
 	}
 }
 
-func (w workload) inClusterTable() bool { return slices.Contains(w.targets, peerCeph) }
+// row is a workload on one of our targets, with the series that it is compared with.
+type row struct {
+	workload
+	target              target
+	ours, peer, release *Series
+}
+
+func (x row) title() string {
+	if x.target.cache == "" {
+		return x.name
+	}
+	return x.name + ", " + x.target.cache
+}
+
+func (r *Report) rows(targets ...string) (rows []row) {
+	for _, name := range targets {
+		t := targetOf(name)
+		for w, s := range r.measured(name) {
+			rows = append(rows, row{w, t, s, r.series(w, t.peer), r.series(w, t.release)})
+		}
+	}
+	return rows
+}
+
+func (r *Report) clusterRows() []row { return r.rows(owner, roomy, tenth) }
 
 func (r *Report) clusterTable() table {
-	t := table{{"Workload", "Depth", "iSER", "TCP", "Ceph RBD", "TCP vs. Ceph", "TCP vs. last release"}}
-	for w, s := range r.measured(owner) {
-		if ceph := r.series(w, peerCeph); w.inClusterTable() {
-			t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(r.series(w, ownerISER)), w.rate(s), w.rate(ceph),
-				s.spread(ceph), s.spread(r.series(w, releaseOwner))})
-		}
+	t := table{{"Workload", "Depth", ours, "Ceph RBD", "vs. Ceph", "vs. last release"}}
+	for _, x := range r.clusterRows() {
+		t = append(t, []string{x.title(), fmt.Sprint(x.depth), x.rates(x.ours), x.rates(x.peer),
+			x.ours.against(x.peer, perSecond), x.ours.against(x.release, perSecond)})
 	}
 	return t
 }
 
 func (r *Report) clusterCostTable() table {
-	t := table{{"Workload", "Target", "p50", "p99", "CPU, µs", "Disk writes", "Disk reads", "Downloads"}}
-	for _, w := range workloads {
-		name := w.name
-		for _, v := range [][2]string{{ownerISER, "iSER"}, {owner, "TCP"}, {releaseOwner, "Last release"}, {peerCeph, "Ceph RBD"}} {
-			if m := r.series(w, v[0]).Median; m.Operations > 0 && w.inClusterTable() {
-				t = append(t, []string{name, v[1], micro(m.P50), micro(m.P99), number(m.CPUPerOp), perByte(m.DiskWritten), perByte(m.DiskRead), perByte(m.Downloaded)})
-				name = ""
-			}
+	t := table{{"Workload", "p99", "p99 vs. Ceph", "CPU, µs", "CPU vs. last release", "Disk traffic", "Of last release; Ceph", "Downloads"}}
+	traffic := func(s *Series) string {
+		if s.Samples == nil {
+			return "-"
 		}
+		return perByte(median(s.values(diskMoved)))
+	}
+	for _, x := range r.clusterRows() {
+		m := x.ours.Median
+		t = append(t, []string{x.title(), micro(m.P99), x.ours.against(x.peer, p99), number(m.CPUPerOp), x.ours.against(x.release, cpuPerOp),
+			traffic(x.ours), traffic(x.release) + "; " + traffic(x.peer), perByte(m.Downloaded)})
+	}
+	return t
+}
+
+// transportTable compares iSER with TCP, on three nodes and with the same client.
+func (r *Report) transportTable() table {
+	t := table{{"Workload", "iSER", "TCP", "Rate vs. TCP", "Nodes' CPU vs. TCP", "Client's CPU vs. TCP", "Nodes' CPU, µs", "Rate vs. last release"}}
+	for _, x := range r.rows(ownerISER) {
+		s, tcp := x.ours, r.series(x.workload, ownerOwnClient)
+		t = append(t, []string{x.name, x.rate(s), x.rate(tcp), s.against(tcp, perSecond), s.against(tcp, cpuPerOp), s.against(tcp, clientCPUPerOp),
+			number(s.Median.CPUPerOp), s.against(x.release, perSecond)})
 	}
 	return t
 }
 
 func (r *Report) steadyTable() table {
 	t := table{{"Workload", "Depth", ours, "p99", "p99 of tgt", "vs. tgt", "p99 vs. tgt", "vs. last release"}}
-	for w, s := range r.measured(ours) {
-		tgt, tail := r.series(w, peerTgt), 0.0
-		if tgt.Median.P99 > 0 {
-			tail = s.Median.P99 / tgt.Median.P99
-		}
-		t = append(t, []string{w.name, fmt.Sprint(w.depth), w.rate(s), micro(s.Median.P99), micro(tgt.Median.P99), s.spread(tgt),
-			number(tail), s.spread(r.series(w, release))})
+	for _, x := range r.rows(ours) {
+		s := x.ours
+		t = append(t, []string{x.name, fmt.Sprint(x.depth), x.rates(s), micro(s.Median.P99), micro(x.peer.Median.P99), s.against(x.peer, perSecond),
+			s.against(x.peer, p99), s.against(x.release, perSecond)})
 	}
 	return t
 }
@@ -133,7 +169,7 @@ func (r *Report) variantTable() table {
 	for _, v := range allTargets() {
 		for w, s := range r.measured(v.name) {
 			if m := s.Median; v.label != "" {
-				t = append(t, []string{v.label, w.name, w.rate(s), s.spread(r.series(w, v.baseline)), number(m.CPUPerOp),
+				t = append(t, []string{v.label, w.name, w.rates(s), s.against(r.series(w, v.baseline), perSecond), number(m.CPUPerOp),
 					perByte(m.DiskWritten), perByte(m.DiskRead), perByte(m.Downloaded)})
 			}
 		}
@@ -160,49 +196,44 @@ func (r *Report) costTable() table {
 	return t
 }
 
-// serialTable lists the serial goroutines that use at least a tenth as much CPU as the busiest.
-func (r *Report) serialTable() table {
-	t := table{{"Workload", "CPU per operation, µs", "Ceiling, IOPS"}}
-	for _, v := range []struct{ target, suffix string }{{ours, ""}, {overISER, ", iSER"}, {forwarded, ", forwarded"}} {
-		for w, s := range r.measured(v.target) {
-			used := func(function string) float64 { return median(s.Serial[function]) }
-			busiest := slices.SortedFunc(maps.Keys(s.Serial), func(a, b string) int { return cmp.Or(cmp.Compare(used(b), used(a)), cmp.Compare(a, b)) })
-			var list []string
-			for _, function := range busiest {
-				if used(function) >= used(busiest[0])/10 {
-					list = append(list, fmt.Sprintf("`%s` %s", function, number(used(function))))
-				}
-			}
-			if list != nil && w.key != "" && w.depth > 1 {
-				t = append(t, []string{w.name + v.suffix, strings.Join(list, ", "), number(1e6 / used(busiest[0]))})
-			}
-		}
+// unit returns the figure in which the workload's rate is given, and its name.
+func (w workload) unit() (func(Sample) float64, string) {
+	if w.large() {
+		return mbPerSecond, " MB/s"
 	}
-	return t
+	return perSecond, " IOPS"
 }
 
-// rate formats the median speed of a series of this workload.
+// rate formats the median rate of a series of this workload.
 func (w workload) rate(s *Series) string {
 	if s.Samples == nil {
 		return "-"
 	}
-	if w.block < 64<<10 {
-		return number(s.Median.PerSecond) + " IOPS"
-	}
-	return number(s.Median.MBPerSecond) + " MB/s"
+	field, unit := w.unit()
+	return number(field(s.Median)) + unit
 }
 
-// ratio returns the median ratio of the rates, or 0 if there is none.
-func (s *Series) ratio(other *Series) float64 { return median(roundRatios(s, other)) }
+// rates formats the median rate and the range.
+func (w workload) rates(s *Series) string {
+	field, _ := w.unit()
+	return w.rate(s) + extremes(s.values(field))
+}
 
-// spread formats the median and range of the ratios of s to other.
-func (s *Series) spread(other *Series) string {
-	v := roundRatios(s, other)
+// against formats the median and range of a figure's ratio to that of other.
+func (s *Series) against(other *Series, field func(Sample) float64) string {
+	v := roundRatios(s, other, field)
+	return number(median(v)) + extremes(v)
+}
+
+// extremes formats the range of two or more values.
+func extremes(v []float64) string {
 	if len(v) < 2 {
-		return number(median(v))
+		return ""
 	}
-	return fmt.Sprintf("%s (%s–%s)", number(median(v)), number(slices.Min(v)), number(slices.Max(v)))
+	return fmt.Sprintf(" (%s–%s)", number(slices.Min(v)), number(slices.Max(v)))
 }
+
+func percent(share float64) string { return fmt.Sprintf("%.0f%%", 100*share) }
 
 func perByte(v float64) string { return fmt.Sprintf("%.2f", v) }
 

@@ -19,29 +19,35 @@ type workload struct {
 	pattern      bench.Pattern
 	block, depth int
 	mode         mode
-	targets      []string // unless -targets is given
+	targets      []string // of a default run
+	onRequest    []string // if -targets names them, or -cases selects a workload that has no others
 }
 
 // mode is what a workload does besides its access pattern.
 type mode int
 
 const (
-	plain      mode = iota
-	firstRead       // reads newly written blocks, each at most once
-	fromMemory      // rereads a quarter of the volume
-	fromDisk        // keeps the target's files out of the page cache
-	skewed          // sends nine in ten reads to a twentieth of the volume
-	commit          // flushes after each write, on a second volume
-	besideBulk      // commits while bulkNeighbour runs
-	many            // uses all small volumes at once, each at the full depth
-	pause           // measures one of faults
+	plain         mode = iota
+	firstRead          // reads newly written blocks, each at most once
+	fromMemory         // rereads a quarter of the volume
+	fromDisk           // keeps the target's files out of the page cache
+	skewed             // sends nine in ten reads to a twentieth of the volume
+	commit             // flushes after each write, on a second volume
+	besideBulk         // commits while bulkNeighbour runs
+	many               // uses all small volumes at once, each at the full depth
+	onePass            // overwrites the aged volume once, which undoes the ageing
+	rewrite            // overwrites data that was written in order
+	pause              // measures one of faults
+	quietFailover      // reads the volume after slow overwrites and a failover
+	busyFailover       // does so after overwrites at top speed
 )
 
-// The targets of the two main tables.
+// Targets that are compared with each other.
 var (
-	threeCopies = []string{owner, ownerISER, peerCeph, releaseOwner}
+	threeCopies = []string{owner, peerCeph, releaseOwner}
+	transports  = []string{ownerISER, ownerOwnClient, releaseOwnerISER}
+	failovers   = []string{failover, releaseFailover}
 	oneCopy     = []string{ours, release, peerTgt}
-	bothTables  = slices.Concat(threeCopies, oneCopy)
 )
 
 func with(targets []string, more ...string) []string { return slices.Concat(targets, more) }
@@ -49,24 +55,27 @@ func with(targets []string, more ...string) []string { return slices.Concat(targ
 // workloads run in this order, on the same data. Sequential writes come late, because the data has to
 // be aged again after them.
 var workloads = []workload{
-	{"read-memory", "4 KiB read from memory", bench.RandRead, 4 << 10, 32, fromMemory, with(oneCopy, ownClient, overISER, owner, forwarded)},
-	{"read-1m", "1 MiB sequential read", bench.Read, 1 << 20, 4, plain, []string{fullCache}},
-	{"read-skewed", "4 KiB skewed read", bench.RandRead, 4 << 10, 32, skewed, []string{fullCache}},
-	{"read-disk", "4 KiB read from disk", bench.RandRead, 4 << 10, 32, fromDisk, oneCopy},
-	{"commit-alone", "8 KiB commit", bench.Write, 8 << 10, 1, commit, bothTables},
-	{"write-4k", "4 KiB random write", bench.RandWrite, 4 << 10, 32, plain, with(bothTables, forwarded)},
-	{"write-many", "4 KiB random write, 32 volumes", bench.RandWrite, 4 << 10, 2, many, threeCopies},
-	{"mixed", "8 KiB 70/30 read/write", bench.RandRW, 8 << 10, 32, plain, bothTables},
-	{"write-64k", "64 KiB random write", bench.RandWrite, 64 << 10, 16, plain, bothTables},
-	{"commit-beside", "8 KiB commit beside a bulk writer", bench.Write, 8 << 10, 1, besideBulk, oneCopy},
+	{"read-memory", "4 KiB read from memory", bench.RandRead, 4 << 10, 32, fromMemory, with(threeCopies, transports...), with(oneCopy, ownClient, overISER, forwarded)},
+	{"read-1m", "1 MiB sequential read", bench.Read, 1 << 20, 4, plain, nil, []string{fullCache}},
+	{"read-skewed", "4 KiB skewed read", bench.RandRead, 4 << 10, 32, skewed, []string{tenth, releaseTenth, peerCeph}, []string{fullCache}},
+	{"read-disk", "4 KiB read from disk", bench.RandRead, 4 << 10, 32, fromDisk, nil, oneCopy},
+	{"commit-alone", "8 KiB commit", bench.Write, 8 << 10, 1, commit, with(threeCopies, transports...), oneCopy},
+	{"write-4k", "4 KiB random write", bench.RandWrite, 4 << 10, 32, plain, threeCopies, with(oneCopy, forwarded)},
+	{"write-many", "4 KiB random write, 32 volumes", bench.RandWrite, 4 << 10, 2, many, threeCopies, nil},
+	{"mixed", "8 KiB 70/30 read/write", bench.RandRW, 8 << 10, 32, plain, threeCopies, oneCopy},
+	{"write-64k", "64 KiB random write", bench.RandWrite, 64 << 10, 16, plain, threeCopies, oneCopy},
+	{"commit-beside", "8 KiB commit beside a bulk writer", bench.Write, 8 << 10, 1, besideBulk, nil, oneCopy},
 	bulkNeighbour,
-	{"write-1m", "1 MiB sequential write", bench.Write, 1 << 20, 16, plain, with(bothTables, ownClient, compressible, fullCache)},
-	{"read-first", "4 KiB first read", bench.RandRead, 4 << 10, 32, firstRead, oneCopy},
-	{key: "pause-frozen", name: "A follower freezes", mode: pause, targets: []string{owner}},
-	{key: "pause-frozen-leader", name: "The leader freezes", mode: pause, targets: []string{owner}},
-	{key: "pause-killed", name: "A follower is killed", mode: pause, targets: []string{owner}},
-	{key: "pause-killed-leader", name: "The leader is killed", mode: pause, targets: []string{owner}},
-	{key: "pause-restarted", name: "A follower is killed and restarts", mode: pause, targets: []string{owner}},
+	{"write-1m", "1 MiB sequential write", bench.Write, 1 << 20, 16, onePass, with(threeCopies, roomy, releaseRoomy, tenth, releaseTenth), with(oneCopy, ownClient, compressible, fullCache)},
+	{"stream-1m", "1 MiB sequential rewrite", bench.Write, 1 << 20, 16, rewrite, transports, nil},
+	{"read-first", "4 KiB first read", bench.RandRead, 4 << 10, 32, firstRead, nil, oneCopy},
+	{key: "pause-frozen", name: "A follower freezes", mode: pause, onRequest: []string{owner}},
+	{key: "pause-frozen-leader", name: "The leader freezes", mode: pause, onRequest: []string{owner}},
+	{key: "pause-killed", name: "A follower is killed", mode: pause, onRequest: []string{owner}},
+	{key: "pause-killed-leader", name: "The leader is killed", mode: pause, onRequest: []string{owner}},
+	{key: "pause-restarted", name: "A follower is killed and restarts", mode: pause, onRequest: []string{owner}},
+	{"failover-quiet", "A quiet site", bench.Read, 1 << 20, 4, quietFailover, failovers, nil},
+	{"failover-busy", "A busy site", bench.Read, 1 << 20, 4, busyFailover, failovers, nil},
 }
 
 // bulkNeighbour has no key, because it runs only as part of a besideBulk workload.
@@ -78,6 +87,22 @@ const commitBytes, commitVolumeBytes = 32 << 20, 4 << 30
 
 func (w workload) commits() bool { return w.mode == commit || w.mode == besideBulk }
 
+func (w workload) large() bool { return w.block >= 64<<10 }
+
+func (w workload) failsOver() bool { return w.mode == quietFailover || w.mode == busyFailover }
+
+// timed reports whether the workload's figure is its rate.
+func (w workload) timed() bool { return w.mode != pause && !w.failsOver() }
+
+// endsByItself reports whether the workload uses up the state that it measures, and so cannot become steady.
+func (w workload) endsByItself() bool { return w.mode == onePass || w.mode == firstRead }
+
+// leavesSparseObjects reports whether an idle cycle of collection may have to compact after the writes.
+// The others replace whole objects, which only have to be deleted.
+func (w workload) leavesSparseObjects() bool {
+	return w.mode != commit && w.mode != onePass && w.mode != rewrite
+}
+
 // fits reports whether the workload is possible on a target.
 func (w workload) fits(c setup, t target) bool {
 	switch w.mode {
@@ -85,6 +110,8 @@ func (w workload) fits(c setup, t target) bool {
 		return c.copies > 1
 	case pause:
 		return t.name == owner || t.name == releaseOwner
+	case quietFailover, busyFailover:
+		return slices.Contains(failovers, t.name)
 	}
 	return w.key != ""
 }
@@ -106,7 +133,15 @@ type job struct {
 	cephConf     string
 	seed         uint64
 	iser         bool
-	data         []byte // to take writes from; nil: random bytes
+	data         []byte        // to take writes from; nil: random bytes
+	pause        time.Duration // after each write; not with fio
+	recorder     *recorder     // nil unless the job runs until it is steady
+}
+
+// complete runs a job whose result is not needed.
+func (j job) complete(ctx context.Context) error {
+	_, err := j.run(ctx)
+	return err
 }
 
 // run runs the job. A failed operation is an error.
@@ -134,7 +169,12 @@ func (j job) runSessions(ctx context.Context, paths []path) (*bench.Result, erro
 		o.Count = uint64(cmp.Or(j.amount, j.size)) / uint64(j.block) * uint64(len(paths))
 	}
 	r, err := bench.Run(ctx, o)
-	if err = cmp.Or(ctx.Err(), err); err == nil && r.Errors+r.Unfinished > 0 {
+	if err == nil && recorded(ctx) {
+		r.Unfinished = 0 // the recorder has interrupted them
+	} else {
+		err = cmp.Or(ctx.Err(), err)
+	}
+	if err == nil && r.Errors+r.Unfinished > 0 {
 		err = fmt.Errorf("%d operations timed out and %d failed: %s", r.Unfinished, r.Errors, r.FirstError)
 	}
 	return r, err
@@ -195,15 +235,27 @@ func (u *jobUnit) Read(ctx context.Context, lba uint64, p []byte) error {
 		region := 1 << 20 / uint64(u.BlockSize)
 		lba -= lba / region % 20 * region
 	}
-	return u.LUN.Read(ctx, lba, p)
+	began := time.Now()
+	return u.record(began, u.LUN.Read(ctx, lba, p))
 }
 
 func (u *jobUnit) Write(ctx context.Context, lba uint64, p []byte, fua bool) error {
 	if data := u.job.data; data != nil {
 		p = data[lba*uint64(u.BlockSize)%uint64(len(data)-len(p)):][:len(p)]
 	}
-	if err := u.LUN.Write(ctx, lba, p, fua); err != nil || !u.job.commits() {
-		return err
+	began := time.Now()
+	err := u.LUN.Write(ctx, lba, p, fua)
+	if err == nil && u.job.commits() {
+		err = u.Flush(ctx)
 	}
-	return u.Flush(ctx)
+	time.Sleep(u.job.pause)
+	return u.record(began, err)
+}
+
+// record passes a successful operation to the job's recorder, and returns err.
+func (u *jobUnit) record(began time.Time, err error) error {
+	if err == nil && u.job.recorder != nil {
+		u.job.recorder.add(time.Since(began))
+	}
+	return err
 }
