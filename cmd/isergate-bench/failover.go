@@ -10,8 +10,9 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
-// quietPause follows each write of a quiet site. With one write of 64 KiB at a time, that is below 17 MB/s.
-const quietPause = 4 * time.Millisecond
+// A node counts as busy above 8 MiB/s, and for up to a minute afterwards. A quiet site therefore idles
+// after its fill, and then pauses after each write of 64 KiB.
+const quietIdle, quietPause = time.Minute, 8 * time.Millisecond
 
 // measureFailover overwrites the data volume, kills its owner, and counts what the other nodes download
 // until the successor has served one full read.
@@ -58,6 +59,12 @@ func (s *site) overwrite(ctx context.Context, m mode) error {
 	wait := s.quiesce // a busy site fails before it has caught up
 	if m == quietFailover {
 		j.amount, j.depth, j.pause, wait = s.o.Size/2, 1, quietPause, s.finish
+	}
+	if m == quietFailover && s.o.canAge() {
+		select {
+		case <-time.After(quietIdle):
+		case <-ctx.Done():
+		}
 	}
 	if err := j.complete(ctx); err != nil {
 		return err

@@ -27,8 +27,13 @@ func (s *site) place(ctx context.Context) error {
 		}
 		return last == nil, nil
 	})
-	return errors.Join(err, last)
+	if err != nil {
+		return fmt.Errorf("place the volumes: %w (last error: %v)", err, last)
+	}
+	return nil
 }
+
+var errMisplaced = errors.New("the volume lost its owner or a copy: use an idle machine, or a longer -lease")
 
 // checkPlacement fails if a volume of a cluster has lost its owner or a copy.
 func (s *site) checkPlacement(ctx context.Context) error {
@@ -40,10 +45,13 @@ func (s *site) checkPlacement(ctx context.Context) error {
 		return err
 	}
 	for _, want := range s.volumes() {
-		if !slices.ContainsFunc(all, func(v api.Volume) bool {
-			return v.Name == volumeName(want.lun) && v.OwnerName == s.nodes[want.node].name && inSync(v) == s.copies
-		}) {
-			return fmt.Errorf("volume %s lost its owner or a copy: repeat the run on an idle machine, or with a longer -lease", volumeName(want.lun))
+		name := volumeName(want.lun)
+		i := slices.IndexFunc(all, func(v api.Volume) bool { return v.Name == name })
+		if i < 0 {
+			return fmt.Errorf("volume %s is not listed", name)
+		}
+		if v := all[i]; v.OwnerName != s.nodes[want.node].name || inSync(v) != s.copies {
+			return fmt.Errorf("%s is on %q with %d copies in sync: %w", name, v.OwnerName, inSync(v), errMisplaced)
 		}
 	}
 	return nil

@@ -131,7 +131,13 @@ func (s *site) attempt(ctx context.Context, x cell, jobs []job) (samples []Sampl
 			j.name, x.target.name, m.PerSecond, m.MBPerSecond, micro(m.P99), m.CPUPerOp, m.ClientCPUPerOp, m.DiskWritten, m.DiskRead, m.Downloaded,
 			percent(fill), percent(m.Stolen), m.Seconds, time.Since(ended).Seconds())
 	}
-	return samples, s.checkPlacement(ctx)
+	err = s.checkPlacement(ctx)
+	if errors.Is(err, errMisplaced) {
+		s.note(fmt.Sprintf("A sample of %s on `%s` was rejected, because a volume lost its owner or a copy.", x.workload.name, x.target.name))
+		s.say("%v", err)
+		err = cmp.Or(s.place(ctx), err)
+	}
+	return samples, err
 }
 
 // runJobs runs the first job until it is steady, and any other beside it.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 )
@@ -52,17 +53,23 @@ func (o *Options) stolenLimit(w workload) float64 {
 
 // undisturbed calls attempt until at most limit of the CPU time was stolen. If that never happens,
 // it returns the attempt with the least, marked as disturbed. An attempt has a sample for each job.
-func undisturbed(limit float64, attempt func() ([]Sample, error)) (best []Sample, _ error) {
+// A stall can also cost a volume its owner or a copy, and such an attempt is never used.
+func undisturbed(limit float64, attempt func() ([]Sample, error)) (best []Sample, err error) {
 	attempts := 0
 	for attempts < maxAttempts && (best == nil || best[0].Stolen > limit) {
-		samples, err := attempt()
-		if err != nil {
-			return nil, err
-		}
 		attempts++
-		if best == nil || samples[0].Stolen < best[0].Stolen {
+		var samples []Sample
+		samples, err = attempt()
+		switch {
+		case errors.Is(err, errMisplaced):
+		case err != nil:
+			return nil, err
+		case best == nil || samples[0].Stolen < best[0].Stolen:
 			best = samples
 		}
+	}
+	if best == nil {
+		return nil, err
 	}
 	for i := range best {
 		best[i].Repeats, best[i].Disturbed = attempts-1, best[0].Stolen > limit

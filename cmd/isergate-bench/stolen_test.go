@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"errors"
+	"testing"
+)
 
 func TestStolenSamplesAreRepeated(t *testing.T) {
 	for _, c := range []struct {
@@ -19,6 +22,26 @@ func TestStolenSamplesAreRepeated(t *testing.T) {
 		})
 		if err != nil || got[0] != c.want || attempts != c.want.Repeats+1 {
 			t.Errorf("%v: %+v after %d attempts: %v", c.stolen, got, attempts, err)
+		}
+	}
+}
+
+func TestSampleWithoutACopyIsNeverUsed(t *testing.T) {
+	for _, failures := range []int{maxAttempts - 1, maxAttempts} {
+		attempts := 0
+		got, err := undisturbed(0.1, func() ([]Sample, error) {
+			attempts++
+			if attempts <= failures {
+				return []Sample{{PerSecond: 999}}, errMisplaced
+			}
+			return []Sample{{PerSecond: 1, Stolen: 0.05}}, nil
+		})
+		if failures == maxAttempts {
+			if !errors.Is(err, errMisplaced) {
+				t.Errorf("every attempt failed, but got %+v, %v", got, err)
+			}
+		} else if err != nil || got[0].PerSecond != 1 {
+			t.Errorf("got %+v, %v; want the last attempt", got, err)
 		}
 	}
 }

@@ -153,7 +153,7 @@ func (r *Report) doubts() (lines []string) {
 		lines = append(lines, "These samples did not become steady: "+strings.Join(unsteady, "; ")+".")
 	}
 	if disturbed != nil {
-		lines = append(lines, fmt.Sprintf("The hypervisor took too much CPU time in all %d attempts at these samples: %s.", maxAttempts, strings.Join(disturbed, "; ")))
+		lines = append(lines, fmt.Sprintf("These samples have too much stolen CPU time, even after %d attempts: %s.", maxAttempts, strings.Join(disturbed, "; ")))
 	}
 	return lines
 }

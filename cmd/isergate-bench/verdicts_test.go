@@ -51,7 +51,7 @@ func TestReportJudgesEachRound(t *testing.T) {
 		"all disks 5.50, 5.00, 5.40 5.40 at most 5 missed",
 		"CPU vs. last release 0.60, 0.60, 0.60 0.60 at most 0.7 met",
 		"steady: 8 KiB commit on `owner` in round 2.",
-		"samples: 1 MiB sequential write on `owner` in round 3 (25%).",
+		"3 attempts: 1 MiB sequential write on `owner` in round 3 (25%).",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the report lacks %q", want)
