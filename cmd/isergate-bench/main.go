@@ -62,7 +62,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.StringVar(&o.Isergate, "isergate", "bin/isergate", "the `binary` to measure")
 	flags.StringVar(&o.Against, "against", "", "the `binary` of the last release")
 	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi and rbd engines")
-	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about 24 times the journal (default $TMPDIR)")
+	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about 30 times the journal (default $TMPDIR)")
 	flags.IntVar(&o.Rounds, "rounds", 1, "rounds; figures are their median and range")
 	flags.DurationVar(&o.Time, "time", 5*time.Second, "the least time that a steady rate covers; a workload runs for at most 12 times as long")
 	flags.Float64Var(&o.StolenPercent, "stolen", defaultStolenPercent, "repeat a sample if the hypervisor took more than this `percentage` of the CPU time, or twice as much with large blocks")
