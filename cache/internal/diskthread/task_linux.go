@@ -12,6 +12,9 @@ import (
 // This file runs between entersyscallblock and exitsyscall, without a processor and beside the garbage
 // collector. Such code must not grow its stack, allocate, store a pointer or call the race detector.
 // So every function is nosplit and norace, calls only others of that kind, and handles only integers.
+//
+// A race build stays in the scheduler and makes ordinary system calls, because its coverage counters
+// call the race detector even in a norace function.
 
 // The runtime keeps these three for outside callers: see go.dev/issue/67401.
 
@@ -46,7 +49,11 @@ type reply struct {
 }
 
 func (t *task) run() {
-	t.leaveScheduler()
+	if race {
+		t.serve()
+	} else {
+		t.leaveScheduler()
+	}
 	_ = t.pipe.Close() // nothing is buffered in a pipe's descriptor
 }
 
@@ -87,14 +94,14 @@ func (q *request) execute(r *reply) {
 	const longBits = 32 << (^uintptr(0) >> 63)
 	low, high := uintptr(q.off), uintptr(uint64(q.off)>>(longBits-1)>>1)
 	for r.writeErr = unix.EINTR; r.writeErr == unix.EINTR; {
-		r.written, _, r.writeErr = syscall.RawSyscall6(unix.SYS_PWRITEV, q.fd, q.vectors, q.count, low, high, 0)
+		r.written, r.writeErr = systemCall(unix.SYS_PWRITEV, q.fd, q.vectors, q.count, low, high)
 	}
 	if r.writeErr != 0 || r.written != q.bytes {
 		return
 	}
 	began := nanotime()
 	for r.syncErr = unix.EINTR; r.syncErr == unix.EINTR; {
-		_, _, r.syncErr = syscall.RawSyscall6(unix.SYS_FDATASYNC, q.fd, 0, 0, 0, 0, 0)
+		_, r.syncErr = systemCall(unix.SYS_FDATASYNC, q.fd, 0, 0, 0, 0)
 	}
 	r.syncTime = time.Duration(nanotime() - began)
 }
@@ -105,9 +112,20 @@ func (q *request) execute(r *reply) {
 //go:norace
 func transfer(call, fd uintptr, message unsafe.Pointer, size uintptr) (done bool) {
 	for {
-		_, _, errno := syscall.RawSyscall6(call, fd, uintptr(message), size, 0, 0, 0)
+		_, errno := systemCall(call, fd, uintptr(message), size, 0, 0)
 		if errno != unix.EINTR {
 			return errno == 0
 		}
 	}
+}
+
+//go:nosplit
+//go:norace
+func systemCall(call, a, b, c, d, e uintptr) (result uintptr, errno syscall.Errno) {
+	if race {
+		result, _, errno = syscall.Syscall6(call, a, b, c, d, e, 0)
+	} else {
+		result, _, errno = syscall.RawSyscall6(call, a, b, c, d, e, 0)
+	}
+	return result, errno
 }

@@ -1,0 +1,5 @@
+//go:build race
+
+package diskthread
+
+const race = true
