@@ -22,7 +22,7 @@ const (
 func (v *volume) memory() int64 { return int64(v.extents.Pages()) * memoryPerPage }
 
 func (s *segment) memory() int64 {
-	return s.extents*memoryPerExtent + s.runs*memoryPerRun + int64(len(s.lines))*memoryPerVolume + int64(len(s.seals))*sealBytes
+	return s.extents*memoryPerExtent + s.runs*memoryPerRun + int64(len(s.volumes))*memoryPerVolume + int64(len(s.seals))*sealBytes
 }
 
 func (ix *Index) memoryLocked() int64 { return ix.memory + ix.readLines.Load()*memoryPerHit }

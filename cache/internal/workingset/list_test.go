@@ -57,3 +57,10 @@ func FuzzDecode(f *testing.F) {
 		}
 	})
 }
+
+func TestRunsAmong(t *testing.T) {
+	runs := RunsOf([]uint32{9, 10, 11, 3, 20})
+	if got := runs.Among([]uint32{2, 3, 4, 10, 11, 12, 21}); !slices.Equal(got, []uint32{10, 11, 3}) {
+		t.Errorf("got %v", got)
+	}
+}

@@ -3,6 +3,7 @@ package workingset
 import (
 	"encoding/binary"
 	"errors"
+	"slices"
 )
 
 const (
@@ -65,6 +66,18 @@ func (r *Runs) nextRun() bool {
 
 // Len returns the number of lines.
 func (r Runs) Len() int { return r.count }
+
+// Among returns those of the sorted lines that r has.
+func (r Runs) Among(sorted []uint32) (found []uint32) {
+	for r.left > 0 || r.nextRun() {
+		i, _ := slices.BinarySearch(sorted, uint32(r.next))
+		r.next, r.left = r.next+r.left, 0
+		for ; i < len(sorted) && int64(sorted[i]) < r.next; i++ {
+			found = append(found, sorted[i])
+		}
+	}
+	return found
+}
 
 // Cut returns the first n lines, or all if there are fewer, and the rest.
 func (r Runs) Cut(n int) (lines []uint32, rest Runs) {
