@@ -88,9 +88,9 @@ func (v *DiskVolume) scanCells(visit func(c uint32)) {
 	p := &v.d.index.packed
 	for n, more := uint32(1), true; more && v.packed.Load() > 0; n++ {
 		v.d.mu.Lock()
-		if more = int(n) < len(p.packs); more {
-			for i := range eachBit(p.packs[n].used) {
-				if p.packs[n].cells[i].volume == v.number {
+		if more = n < p.packs.len; more {
+			for i := range eachBit(p.packs.at(n).used) {
+				if p.packs.at(n).cells[i].volume == v.number {
 					visit(n*packCells + i)
 				}
 			}
@@ -103,16 +103,16 @@ func (v *DiskVolume) scanCells(visit func(c uint32)) {
 const packCursor = 1 << 31
 
 func (v *DiskVolume) packedLines(cursor uint32) (lines []uint32, next uint32) {
-	p, first := &v.d.index.packed, int(cursor-packCursor)
+	p, first := &v.d.index.packed, cursor-packCursor
 	v.d.mu.Lock()
-	for n := first; n < min(first+scanStep, len(p.packs)); n++ {
-		for i := range eachBit(p.packs[n].used) {
-			if c := &p.packs[n].cells[i]; c.volume == v.number {
+	for n := first; n < min(first+scanStep, p.packs.len); n++ {
+		for i := range eachBit(p.packs.at(n).used) {
+			if c := &p.packs.at(n).cells[i]; c.volume == v.number {
 				lines = append(lines, c.line)
 			}
 		}
 	}
-	if first+scanStep < len(p.packs) {
+	if first+scanStep < p.packs.len {
 		next = cursor + scanStep
 	}
 	v.d.mu.Unlock()

@@ -91,5 +91,5 @@ func (d *Disk) removeLastLocked() {
 // may need space.
 func (d *Disk) truncateFiles() error {
 	keep := d.index.slots
-	return errors.Join(d.file.Truncate(fileBytes(keep)), d.saveIndex(), d.savePacks(), d.indexFile.Truncate(indexFileBytes(keep)))
+	return errors.Join(d.file.Truncate(fileBytes(keep)), d.saveIndex(savedPerBatch), d.savePacks(savedPerBatch), d.indexFile.Truncate(indexFileBytes(keep)))
 }

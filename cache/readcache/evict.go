@@ -1,6 +1,9 @@
 package readcache
 
-import "cmp"
+import (
+	"cmp"
+	"math"
+)
 
 // shares describes how the volumes divide the lines that are not hot.
 type shares struct {
@@ -90,16 +93,24 @@ func (x *index) isSpared(e *entry, n newcomer) bool {
 // maxSecondChances bounds the time for which one eviction holds the lock.
 const maxSecondChances = 4096
 
+// noVictimYet asks the caller of victim to release the lock and call again. A volume that was just pinned
+// may have any number of lines to set aside.
+const noVictimYet = math.MaxUint32
+
 // victim returns the slot to evict. It returns 0 if a pack has become free instead, or if all slots are
 // pinned, or hot and to be spared.
 func (x *index) victim(n newcomer) uint32 {
-	for chances := 0; x.lists[listFree].n == 0; {
+	for chances, pinned := 0, 0; x.lists[listFree].n == 0; {
 		s := x.candidate(n)
 		switch e := &x.entries[s]; {
 		case s == 0, e.list == listProtected && n.sparesHot():
 			return 0
 		case e.volume != packVolume && x.volumes[e.volume].pinned > 0:
 			x.move(s, listPinned)
+			pinned++
+			if pinned == scanStep {
+				return noVictimYet
+			}
 			continue
 		case e.list == listWarm, e.list == listSpeculative, chances >= maxSecondChances:
 			return s

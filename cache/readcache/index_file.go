@@ -121,18 +121,37 @@ func (d *Disk) loadIndex() {
 	clear(x.isChanged)
 }
 
-// saveIndex writes the pages that changed. Only the writer calls it.
-func (d *Disk) saveIndex() error {
-	x := &d.index
+// savedPerBatch is how many pages of the index, and records of packs, the writer saves after a batch,
+// beyond what the batch itself can have changed. A deletion may change all of them, and reads and
+// moves wait for the writer.
+const savedPerBatch = 256
+
+// takeChanged removes up to limit numbers from the front of a list. It wakes the writer for the rest.
+func (d *Disk) takeChanged(list *[]uint32, limit int) (taken []uint32) {
 	d.mu.Lock()
-	pages := x.changed
-	x.changed = nil
-	d.mu.Unlock()
+	defer d.mu.Unlock()
+	if len(*list) <= limit {
+		taken, *list = *list, nil
+		return taken
+	}
+	taken, *list = (*list)[:limit:limit], (*list)[limit:]
+	raise(d.wake)
+	return taken
+}
+
+// saveIndex writes up to limit of the pages that changed. Only the writer calls it.
+func (d *Disk) saveIndex(limit int) error {
+	x := &d.index
+	pages := d.takeChanged(&x.changed, limit)
 	slices.Sort(pages)
 	pages = slices.Compact(pages)
 	for done, page := range pages {
 		d.mu.Lock()
 		x.isChanged[page] = false
+		if page*pageEntries >= x.slots { // the file has shrunk
+			d.mu.Unlock()
+			continue
+		}
 		for i := range uint32(pageBytes / sectorBytes) {
 			d.encodeSector(d.scratch[i*sectorBytes:][:sectorBytes], page*pageEntries+i*sectorEntries+1)
 		}

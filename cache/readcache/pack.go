@@ -22,8 +22,8 @@ const (
 type packIndex struct {
 	limit uint32 // of packs
 
-	// These are nil until they are needed.
-	packs   []pack
+	// These are empty until they are needed.
+	packs   packList
 	buckets []uint32            // first cell of each hash chain; a line's cells share a chain
 	ghosts  [][ghostWays]uint16 // fingerprints of blocks that were read and evicted, newest first
 
@@ -31,6 +31,25 @@ type packIndex struct {
 	open    []uint32 // packs that may have a free cell
 	changed []uint32 // packs that need saving
 	hand    uint32   // the pack that was last aged because the limit is reached
+}
+
+// packList grows in chunks, because one slice would be copied whole with the lock held.
+type packList struct {
+	chunks [][]pack
+	len    uint32
+}
+
+const chunkPacks = 4096
+
+func (l *packList) at(n uint32) *pack { return &l.chunks[n/chunkPacks][n%chunkPacks] }
+
+func (l *packList) grow() {
+	if l.len%chunkPacks == 0 {
+		l.chunks = append(l.chunks, nil)
+	}
+	last := &l.chunks[l.len/chunkPacks]
+	*last = append(*last, pack{})
+	l.len++
 }
 
 type pack struct {
@@ -56,11 +75,11 @@ func eachBit(mask uint16) iter.Seq[uint32] {
 	}
 }
 
-func (p *packIndex) cell(c uint32) *cell { return &p.packs[c/packCells].cells[c%packCells] }
+func (p *packIndex) cell(c uint32) *cell { return &p.packs.at(c / packCells).cells[c%packCells] }
 
 // locate returns the slot of a cell, and where a sector of its block is in that slot.
 func (p *packIndex) locate(c uint32, sector uint64) (slot uint32, at uint64) {
-	return p.packs[c/packCells].slot, uint64(c%packCells)*blockSectors + sector%blockSectors
+	return p.packs.at(c / packCells).slot, uint64(c%packCells)*blockSectors + sector%blockSectors
 }
 
 func (p *packIndex) bucket(volume, line uint32) *uint32 {
@@ -111,21 +130,22 @@ func (p *packIndex) hotBlocks(e *entry) (hot uint16) {
 
 // add appends a pack without a slot, and returns its number.
 func (p *packIndex) add() uint32 {
-	if p.packs == nil {
-		p.packs, p.buckets = make([]pack, 1), make([]uint32, p.limit*packCells)
+	if p.buckets == nil {
+		p.buckets = make([]uint32, p.limit*packCells)
+		p.packs.grow() // there is no pack 0
 	}
-	p.packs = append(p.packs, pack{})
-	return uint32(len(p.packs) - 1)
+	p.packs.grow()
+	return p.packs.len - 1
 }
 
 func (p *packIndex) markChanged(n uint32) {
-	if k := &p.packs[n]; !k.isChanged {
+	if k := p.packs.at(n); !k.isChanged {
 		k.isChanged, p.changed = true, append(p.changed, n)
 	}
 }
 
 func (p *packIndex) markOpen(n uint32) {
-	if k := &p.packs[n]; !k.isOpen {
+	if k := p.packs.at(n); !k.isOpen {
 		k.isOpen, p.open = true, append(p.open, n)
 	}
 }
@@ -134,7 +154,7 @@ func (p *packIndex) markOpen(n uint32) {
 func (p *packIndex) freeCell() uint32 {
 	for ; len(p.open) > 0; p.open = p.open[:len(p.open)-1] {
 		n := p.open[len(p.open)-1]
-		k := &p.packs[n]
+		k := p.packs.at(n)
 		if k.slot != 0 && k.used != math.MaxUint16 {
 			return n*packCells + uint32(bits.TrailingZeros16(^k.used))
 		}
@@ -147,7 +167,7 @@ func (p *packIndex) freeCell() uint32 {
 func (x *index) takeCell() uint32 {
 	p := &x.packed
 	if p.freeCell() == 0 && len(p.unused) == 0 {
-		if len(p.packs) <= int(p.limit) {
+		if p.packs.len <= p.limit {
 			p.unused = append(p.unused, p.add())
 		} else {
 			p.hand = p.hand%p.limit + 1
@@ -163,7 +183,7 @@ func (x *index) takeCell() uint32 {
 
 // assignPack gives the free slot s to pack n. The caller then fills a cell.
 func (x *index) assignPack(s, n uint32) {
-	x.entries[s].volume, x.entries[s].line, x.packed.packs[n].slot = packVolume, n, s
+	x.entries[s].volume, x.entries[s].line, x.packed.packs.at(n).slot = packVolume, n, s
 	x.move(s, listProtected)
 	x.packed.markOpen(n)
 }
@@ -172,7 +192,7 @@ func (x *index) fillCell(c uint32, v *DiskVolume, line, block uint32) {
 	p := &x.packed
 	first := p.bucket(v.number, line)
 	*p.cell(c), *first = cell{volume: v.number, line: line, chain: *first, block: uint8(block), reuse: 1}, c
-	p.packs[c/packCells].used |= 1 << (c % packCells)
+	p.packs.at(c / packCells).used |= 1 << (c % packCells)
 	p.markChanged(c / packCells)
 	v.packed.Add(1)
 }
@@ -180,7 +200,7 @@ func (x *index) fillCell(c uint32, v *DiskVolume, line, block uint32) {
 // clearCell frees a cell, and with the last one its pack's slot.
 func (x *index) clearCell(c uint32) {
 	p, n := &x.packed, c/packCells
-	e, k := p.cell(c), &p.packs[n]
+	e, k := p.cell(c), p.packs.at(n)
 	link := p.bucket(e.volume, e.line)
 	for *link != c {
 		link = &p.cell(*link).chain
@@ -197,7 +217,7 @@ func (x *index) clearCell(c uint32) {
 
 // agePack frees the cells of a pack that have not been read lately.
 func (x *index) agePack(n uint32) {
-	k := &x.packed.packs[n]
+	k := x.packed.packs.at(n)
 	for i := range eachBit(k.used) {
 		if k.cells[i].reuse > 0 {
 			k.cells[i].reuse--
@@ -212,7 +232,7 @@ func (x *index) clearSlot(s uint32) {
 	switch e := &x.entries[s]; {
 	case e.list == listFree:
 	case e.volume == packVolume:
-		for i := range eachBit(x.packed.packs[e.line].used) {
+		for i := range eachBit(x.packed.packs.at(e.line).used) {
 			x.clearCell(e.line*packCells + i)
 		}
 	default:

@@ -58,7 +58,7 @@ func (d *Disk) decodePack(record []byte, n uint32) (whole bool) {
 	if s == 0 || s > x.slots || x.entries[s].list != listFree {
 		return used == 0
 	}
-	k := &x.packed.packs[n]
+	k := x.packed.packs.at(n)
 	for i := range eachBit(used) {
 		b := record[i*cellBytes:]
 		v, line, block := d.volumeLocked(le.Uint64(b)), le.Uint32(b[8:]), uint32(b[12])
@@ -90,21 +90,18 @@ func (d *Disk) loadPacks() error {
 		n := p.add()
 		p.markChanged(n)
 		if d.decodePack(record, n) {
-			p.packs[n].isChanged, p.changed = false, p.changed[:len(p.changed)-1]
+			p.packs.at(n).isChanged, p.changed = false, p.changed[:len(p.changed)-1]
 		}
-		if p.packs[n].slot == 0 {
+		if p.packs.at(n).slot == 0 {
 			p.unused = append(p.unused, n)
 		}
 	}
 }
 
-// savePacks writes the records that changed. Only the writer calls it.
-func (d *Disk) savePacks() (err error) {
+// savePacks writes up to limit of the records that changed. Only the writer calls it.
+func (d *Disk) savePacks(limit int) (err error) {
 	p, record := &d.index.packed, d.scratch[:packBytes]
-	d.mu.Lock()
-	changed := p.changed
-	p.changed = nil
-	d.mu.Unlock()
+	changed := d.takeChanged(&p.changed, limit)
 	defer func() {
 		if err != nil { // the next call writes them
 			d.mu.Lock()
@@ -126,8 +123,8 @@ func (d *Disk) savePacks() (err error) {
 	}
 	for _, n := range changed {
 		d.mu.Lock()
-		p.packs[n].isChanged = false
-		d.index.encodePack(record, &p.packs[n])
+		p.packs.at(n).isChanged = false
+		d.index.encodePack(record, p.packs.at(n))
 		d.mu.Unlock()
 		if _, err := d.packsFile.WriteAt(record, int64(n-1)*packBytes); err != nil {
 			return err
