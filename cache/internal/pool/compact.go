@@ -163,7 +163,8 @@ func (ix *Index) beginOutput() (err error) {
 	var spare uint64
 	id := ix.newID()
 	ix.mu.Lock()
-	if ix.files[id] = (file{}); len(ix.spares) > 1 {
+	ix.addFileLocked(id)
+	if len(ix.spares) > 1 {
 		spare = ix.takeSpareLocked()
 	}
 	ix.mu.Unlock()

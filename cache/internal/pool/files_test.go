@@ -1,6 +1,7 @@
 package pool
 
 import (
+	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -13,6 +14,11 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
 )
+
+// allSegments lists the files and then the journal's segments, oldest first.
+func allSegments(ix *Index) []Segment {
+	return append(slices.Collect(ix.Search(new(Cursor), math.MaxInt)), ix.Summary().Journaled...)
+}
 
 func succeed(t *testing.T, err error) {
 	t.Helper()
@@ -62,7 +68,7 @@ func TestFilesAgainstAModel(t *testing.T) {
 		if ix.PageSeals() {
 			paged++
 		}
-		if all := ix.Segments(); len(all) > 8 {
+		if all := allSegments(ix); len(all) > 8 {
 			if s := all[rng.IntN(len(all))]; s.Garbage > 0 {
 				succeed(t, ix.Compact(s.ID))
 				ix.DeleteFile(s.ID)
@@ -86,11 +92,11 @@ func TestFilesAgainstAModel(t *testing.T) {
 	if rounds := ix.round; paged < 20 || compacted < 100 || rounds < 3 {
 		t.Errorf("%d files paged, %d compacted, %d rounds of the log", paged, compacted, rounds)
 	}
-	for _, s := range ix.Segments() {
+	for _, s := range allSegments(ix) {
 		ix.Expire(s.ID, dropAll)
 	}
-	if ix.memory != 0 {
-		t.Errorf("an empty index counts %d bytes", ix.memory)
+	if ix.memoryLocked() != 0 {
+		t.Errorf("an empty index counts %d bytes", ix.memoryLocked())
 	}
 }
 
@@ -160,7 +166,7 @@ func TestIndexStaysWithinItsMemory(t *testing.T) {
 				t.Fatalf("write %d of %d was refused", n, writes)
 			}
 			if (n+1)%perSegment == 0 {
-				ix.files[x.Loc.Ref] = file{}
+				ix.addFileLocked(x.Loc.Ref)
 			}
 			if ix.OverMemory() {
 				ix.PageSeals()
@@ -168,7 +174,7 @@ func TestIndexStaysWithinItsMemory(t *testing.T) {
 		}
 		ix.opt.FS, opt.FS = nil, nil
 		used := heap() - before
-		if t.Logf("writes of %d bytes: %d bytes of memory, %d counted", c.write, used, ix.memory); ix.OverMemory() || used > opt.MemoryBytes/4*5 {
+		if t.Logf("writes of %d bytes: %d bytes of memory, %d counted", c.write, used, ix.memoryLocked()); ix.OverMemory() || used > opt.MemoryBytes/4*5 {
 			t.Errorf("the limit is %d bytes", opt.MemoryBytes)
 		}
 	}

@@ -14,7 +14,7 @@ func TestHits(t *testing.T) {
 	}
 	wantHot := func(when string, want ...uint32) {
 		t.Helper()
-		if got := ix.HotLines(testVolume); !slices.Equal(got, want) || ix.HotBytes(testVolume) != int64(len(want))<<16 || ix.AllHotBytes() != ix.HotBytes(testVolume) {
+		if got, _, _ := ix.HotLines(testVolume, 0, nil, RegionLines); !slices.Equal(got, want) || ix.HotBytes(testVolume) != int64(len(want))<<16 || ix.AllHotBytes() != ix.HotBytes(testVolume) {
 			t.Errorf("%s: hot lines %v of %d bytes, want %v", when, got, ix.HotBytes(testVolume), want)
 		}
 	}
@@ -41,7 +41,7 @@ func TestHits(t *testing.T) {
 	ix.Add(testVolume, other, 7) // keeps the volume in the index
 	expire(3)
 	ix.CountHit(testVolume, write(20)) // a read that began earlier
-	if left := ix.volumes[testVolume].hits.lines; len(left) != 0 {
+	if left := ix.volumes[testVolume].hits.lines; left != 0 {
 		t.Errorf("hits outlive their segments: %v", left)
 	}
 	wantHot("after all expiries")

@@ -119,8 +119,8 @@ func TestMemoryIsBounded(t *testing.T) {
 	for n := range uint64(200) {
 		ix.Add(testVolume, write(n), 7)
 	}
-	if !ix.NeedsCleaning() || ix.Add(testVolume, write(200), 7) || ix.memory > 17<<10 {
-		t.Errorf("an index of %d bytes needs no cleaning, or took an extent", ix.memory)
+	if !ix.NeedsCleaning() || ix.Add(testVolume, write(200), 7) || ix.memoryLocked() > 17<<10 {
+		t.Errorf("an index of %d bytes needs no cleaning, or took an extent", ix.memoryLocked())
 	}
 }
 
@@ -131,7 +131,7 @@ func TestLogAcrossRestarts(t *testing.T) {
 	for n := range uint64(600) {
 		j.expiring = max(n/10, 2) - 2
 		ix.NeedsCleaning()
-		for _, s := range ix.Segments() {
+		for _, s := range allSegments(ix) {
 			if s.Due {
 				ix.Expire(s.ID, dropAll)
 			}

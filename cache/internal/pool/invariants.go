@@ -17,14 +17,21 @@ func (ix *Index) assertTotalsLocked() {
 	if !invariants.Enabled || len(ix.segments)+len(ix.volumes) > maxRecounted {
 		return
 	}
-	var memory int64
-	var inSegments, inVolumes uint64
-	for _, s := range ix.segments {
-		memory, inSegments = memory+s.memory(), inSegments+s.sectors
+	var recount totals
+	var mapMemory, inVolumes int64
+	for id, s := range ix.segments {
+		recount.count(s, 1)
+		invariants.True("N7: a segment has its file, or is journaled", s.file == ix.files[id] && (s.file == nil) == (ix.journaled[id] == s))
 	}
 	for _, v := range ix.volumes {
-		memory, inVolumes = memory+v.memory(), inVolumes+v.sectors
+		mapMemory, inVolumes = mapMemory+v.memory(), inVolumes+int64(v.sectors)
 	}
-	invariants.Equal("N5: bytes of memory counted for the index", ix.memory, memory)
-	invariants.Equal("N6: live sectors by segment and by volume", inSegments, inVolumes)
+	for id, f := range ix.files {
+		invariants.True("N7: a file has its segment", f.segment == ix.segments[id])
+		invariants.True("N7: no file is emptier than the first", f.weight() >= ix.emptiest.files[0].weight())
+		invariants.Equal("N7: a file's seals are listed as resident", ix.resident.has(f), f.segment != nil && !f.paged)
+	}
+	invariants.Equal("N7: totals of the segments", ix.totals, recount)
+	invariants.Equal("N5: bytes of memory counted for the maps", ix.mapMemory, mapMemory)
+	invariants.Equal("N6: live sectors by segment and by volume", recount.sectors, inVolumes)
 }

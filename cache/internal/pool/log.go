@@ -199,7 +199,7 @@ func (ix *Index) replay(b []byte) bool {
 		for ix.seals = ix.seals[:0]; first < end; first++ {
 			ix.seals, b = append(ix.seals, le.Uint32(b)), b[4:]
 		}
-		if sealed := op != opAddPaged || ix.files[x.Loc.Ref].paged; sealed && ix.holdsLocked(x.Loc.Ref) {
+		if sealed := op != opAddPaged || ix.files[x.Loc.Ref].isPaged(); sealed && ix.holdsLocked(x.Loc.Ref) {
 			ix.addLocked(id, x, ix.seals)
 		} else {
 			ix.removeLocked(id, x.Start, x.Sectors, math.MaxUint64)
@@ -322,28 +322,36 @@ func (ix *Index) drainPrevious() bool {
 	if l.current.size <= l.changeAt {
 		return false
 	}
-	var needed int64
-	var stale uint64
-	drained := !l.relogged // then that is among the changes which the caller has yet to write
-	ix.mu.RLock()
-	for id, s := range ix.segments {
-		needed += s.extents*loggedExtentBytes + min(int64(s.sectors/blockSectors), int64(len(s.seals)))*sealBytes
-		if s.round >= ix.round || s.sectors == 0 {
-			continue
-		}
-		drained = false
-		if _, inFile := ix.files[id]; inFile {
-			stale = max(stale, id)
-		}
-	}
-	ix.mu.RUnlock()
-	if l.changeAt, l.relogged = 2*needed, false; l.current.size <= l.changeAt {
+	relogged := l.relogged // then that is among the changes which the caller has yet to write
+	ix.mu.Lock()
+	l.changeAt, l.relogged = 2*ix.totals.logBytes, false
+	if l.current.size <= l.changeAt {
+		ix.mu.Unlock()
 		return false
 	}
+	stale, needed := ix.staleFileLocked()
+	ix.mu.Unlock()
 	if l.relogged = stale != 0; l.relogged {
 		ix.relog(stale)
 	}
-	return drained
+	return !needed && !relogged
+}
+
+// staleFileLocked returns a file that depends on the log's previous file, or 0, and whether any segment does.
+func (ix *Index) staleFileLocked() (id uint64, needed bool) {
+	for e := ix.logged.Front(); e != nil && e.Value.(*segment).round < ix.round; {
+		s := e.Value.(*segment)
+		e = e.Next()
+		switch {
+		case s.sectors == 0:
+			ix.renewLocked(s)
+		case s.file != nil:
+			return s.id, true
+		default:
+			needed = true
+		}
+	}
+	return 0, needed
 }
 
 // relog adds all extents of a segment to the pending changes.
@@ -364,8 +372,14 @@ func (ix *Index) relog(segment uint64) {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 	if s := ix.segments[segment]; s != nil && len(ix.pending) <= maxPending {
-		s.round = ix.round
+		ix.renewLocked(s)
 	}
+}
+
+// renewLocked records that a segment depends only on the log's current file.
+func (ix *Index) renewLocked(s *segment) {
+	s.round = ix.round
+	ix.logged.MoveToBack(s.logged)
 }
 
 // begin empties or creates the file.

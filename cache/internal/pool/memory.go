@@ -2,7 +2,6 @@ package pool
 
 import (
 	"context"
-	"slices"
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/vfs"
@@ -25,7 +24,9 @@ func (s *segment) memory() int64 {
 	return s.extents*memoryPerExtent + s.runs*memoryPerRun + int64(len(s.volumes))*memoryPerVolume + int64(len(s.seals))*sealBytes
 }
 
-func (ix *Index) memoryLocked() int64 { return ix.memory + ix.readLines.Load()*memoryPerHit }
+func (ix *Index) memoryLocked() int64 {
+	return ix.totals.memory + ix.mapMemory + ix.readLines.Load()*memoryPerHit
+}
 
 // OverMemory reports whether the index exceeds its memory.
 func (ix *Index) OverMemory() bool {
@@ -54,33 +55,33 @@ func (s *segment) sealsOf(x *extent.Extent) []uint32 {
 // PageSeals moves the seals of the oldest file to the disk, if those of all files take over 1/32
 // of the index's memory. It reports whether it did.
 func (ix *Index) PageSeals() bool {
-	var resident []uint64
 	ix.mu.RLock()
-	for id, f := range ix.files {
-		if !f.paged && ix.segments[id] != nil && id != ix.output.id {
-			resident = append(resident, id)
-		}
+	resident := int64(ix.resident.Len())
+	if output := ix.files[ix.output.id]; output != nil && ix.resident.has(output) {
+		resident--
 	}
-	if int64(len(resident))*ix.opt.SegmentBytes/blockBytes*sealBytes <= ix.opt.MemoryBytes/32 {
+	if resident*ix.opt.SegmentBytes/blockBytes*sealBytes <= ix.opt.MemoryBytes/32 {
 		ix.mu.RUnlock()
 		return false
 	}
-	id := slices.MinFunc(resident, byAge)
-	s := ix.segments[id] // it takes no more extents
+	f := ix.resident.firstExcept(ix.output.id)
+	s := f.segment // it takes no more extents
 	ix.mu.RUnlock()
 
 	data := make([]byte, 0, len(s.seals)*sealBytes)
 	for _, seal := range s.seals {
 		data = le.AppendUint32(data, seal)
 	}
-	if err := vfs.WriteFile(ix.opt.FS, ix.path(id)+sealsSuffix, data, 0o600); err != nil {
+	if err := vfs.WriteFile(ix.opt.FS, ix.path(f.id)+sealsSuffix, data, 0o600); err != nil {
 		ix.warnOfWrite("cannot write the checksums of a segment", err)
 		return false
 	}
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
-	ix.files[id], s.seals = file{paged: true}, nil
-	ix.memory -= int64(len(data))
+	ix.beginChangeLocked(s)
+	f.paged, s.seals = true, nil
+	ix.endChangeLocked(s)
+	ix.resident.remove(f)
 	return true
 }
 

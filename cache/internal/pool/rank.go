@@ -31,19 +31,19 @@ func (r rank) counts() (hotLines, warmLines int) {
 // there is no room to remember that.
 func (ix *Index) Mark(id uuid.UUID, line uint32, owned bool) (ok bool) {
 	ok = true
-	ix.withHits(id, func(h *volumeHits) {
+	ix.withHits(id, func(v *volume) {
 		var buf [lineSectors / blockSectors]extent.Extent
-		if len(ix.volumes[id].extents.Lookup(uint64(line)*lineSectors, lineSectors, buf[:0])) == 0 {
+		if len(v.extents.Lookup(uint64(line)*lineSectors, lineSectors, buf[:0])) == 0 {
 			return
 		}
-		x, known := h.lines[line]
+		x, known := v.hitsOf(line)
 		if ok = known || ix.readLines.Load() < ix.maxReadLines(); !ok {
 			return
 		}
 		if x.rank = warm; owned {
 			x.rank = hot
 		}
-		ix.setHitsLocked(h, line, x)
+		ix.setHitsLocked(v, line, x)
 	})
 	return ok
 }
@@ -60,12 +60,13 @@ func (ix *Index) Demote(id uuid.UUID) {
 func (ix *Index) Sweep(id uuid.UUID) { ix.rerank(id, [...]rank{hot: hot, warm: fading, fading: cold}) }
 
 func (ix *Index) rerank(id uuid.UUID, next [fading + 1]rank) {
-	ix.withHits(id, func(h *volumeHits) {
-		for line, x := range h.lines {
+	ix.eachRegion(id, 0, func(v *volume, r *region) bool {
+		for line, x := range r.hits {
 			if next[x.rank] != x.rank {
-				ix.setHitsLocked(h, line, lineHits{x.blocks, next[x.rank]})
+				ix.setHitsLocked(v, line, lineHits{x.blocks, next[x.rank]})
 			}
 		}
+		return v.hits.hot > 0
 	})
 }
 

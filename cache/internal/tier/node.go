@@ -93,6 +93,15 @@ type Node struct {
 
 // Open opens the cache. It works from memory alone if its disk fails.
 func Open(opt Options) (*Node, error) {
+	n, err := load(opt)
+	if err == nil && opt.Journal != nil {
+		n.spawn(n.cleanLoop)
+	}
+	return n, err
+}
+
+// load is Open without the cleaner.
+func load(opt Options) (*Node, error) {
 	opt.Files = cmp.Or(opt.Files, new(work.Files))
 	n := &Node{opt: opt, moving: make(chan struct{}, moveSteps)}
 	n.cleaner.wake, n.cleaner.idle = make(chan struct{}, 1), make(chan struct{})
@@ -115,9 +124,6 @@ func Open(opt Options) (*Node, error) {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	// The disk's index may have been saved before these ranges were overwritten.
 	n.pool.Each(func(id uuid.UUID, x extent.Extent) { n.disk.Volume(id).Outdate(x.Start, x.Sectors) })
-	if opt.Journal != nil {
-		n.spawn(n.cleanLoop)
-	}
 	return n, nil
 }
 

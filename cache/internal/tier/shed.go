@@ -105,14 +105,14 @@ func (n *Node) sheddableShare(file pool.Segment, since uint64) float64 {
 
 // fileToShed returns the emptiest file, or one that shedding would leave much emptier. It reports
 // false if neither has anything to shed.
-func (n *Node) fileToShed(emptiest pool.Segment, files []pool.Segment, since uint64) (best pool.Segment, found bool) {
+func (n *Node) fileToShed(emptiest pool.Segment, since uint64) (best pool.Segment, found bool) {
 	share := n.sheddableShare(emptiest, since)
 	best, found = emptiest, share > 0
 	needed := emptiest.Garbage + share + gainToPrefer
 	if needed >= 1 {
 		return best, found
 	}
-	for _, file := range files {
+	for file := range n.pool.Search(&n.cleaner.toShed, searchedFiles) {
 		if gain := file.Garbage + n.sheddableShare(file, since); gain > needed {
 			best, found, needed = file, true, gain
 		}
@@ -122,8 +122,8 @@ func (n *Node) fileToShed(emptiest pool.Segment, files []pool.Segment, since uin
 
 // shedStep sheds one file, and reports whether it did. If it lacks only an upload during the active
 // segment, and the journal still has a spare, it asks the cleaner to wait for one.
-func (n *Node) shedStep(space poolSpace, emptiest pool.Segment, files []pool.Segment) (shed, wait bool) {
-	file, found := n.fileToShed(emptiest, files, space.head-1)
+func (n *Node) shedStep(space poolSpace, emptiest pool.Segment) (shed, wait bool) {
+	file, found := n.fileToShed(emptiest, space.head-1)
 	if !found {
 		return false, false
 	}
