@@ -19,9 +19,9 @@ func init() {
 		},
 		{
 			name: "invariants: the pool counts the memory of retired segments",
-			file: "cache/internal/pool/segment.go",
-			from: "ix.memory -= s.memory()",
-			to:   "",
+			file: "cache/internal/pool/order.go",
+			from: "ix.totals.count(s, -1)\n\tdelete(ix.segments, s.id)",
+			to:   "delete(ix.segments, s.id)",
 			test: test{pkg: "./cache/internal/pool", run: "TestFilesAgainstAModel"},
 		},
 	}...)
