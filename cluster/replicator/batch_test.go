@@ -21,7 +21,7 @@ import (
 
 var _ cache.BatchReplicator = (*Volume)(nil)
 
-// script is a socket that returns one piece for each read, and takes one for each write.
+// script is a socket that returns at most one piece for each read, and takes one for each write.
 type script struct {
 	net.Conn
 	pieces [][]byte
@@ -32,7 +32,10 @@ func (s *script) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n := copy(p, s.pieces[0])
-	s.pieces = s.pieces[1:]
+	s.pieces[0] = s.pieces[0][n:]
+	if len(s.pieces[0]) == 0 {
+		s.pieces = s.pieces[1:]
+	}
 	return n, nil
 }
 

@@ -78,3 +78,22 @@ func TestAlertAfterAFailedFlushIsNotSent(t *testing.T) {
 		t.Errorf("%d writes: %v", s.writes, err)
 	}
 }
+
+func TestNextJoinsReads(t *testing.T) {
+	want := make([]byte, 3*Bytes)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(want) // never fails
+	s := new(socket)
+	s.data.Write(want)
+	c := &Conn{Conn: s}
+	c.ReadAhead(nil)
+	const piece = recordBytes + 18
+	for ; len(want) >= piece; want = want[piece:] {
+		got, err := c.Next(piece)
+		if err != nil || !bytes.Equal(got, want[:piece]) {
+			t.Fatalf("other bytes arrived, %d before the end: %v", len(want), err)
+		}
+	}
+	if _, err := c.Next(piece); err != io.EOF || s.reads != 5 {
+		t.Errorf("%d reads, want 5: %v", s.reads, err)
+	}
+}

@@ -1,6 +1,3 @@
-// Package nowait reads and writes descriptors that do not block, with calls that the Go scheduler is not told of (RawSyscall). None waits, so it is over in the time that
-// it takes to copy the bytes: for up to MaxBytes 0.2 ms at most. Telling the scheduler costs as much as a small call does when little else goes on, because
-// its monitor has to be woken each time; and of a large one the monitor takes the processor away, which has to be got back.
 package nowait
 
 import (
@@ -9,9 +6,6 @@ import (
 
 	"golang.org/x/sys/unix"
 )
-
-// MaxBytes is what one call should move at most: nothing else runs on its processor, and no garbage collection begins, before it returns.
-const MaxBytes = 256 << 10
 
 // Read is read(2). b is not empty.
 func Read(fd uintptr, b []byte) (int, syscall.Errno) {

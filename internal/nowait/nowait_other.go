@@ -5,7 +5,15 @@ package nowait
 import (
 	"errors"
 	"net"
+	"syscall"
 )
+
+// Write is an ordinary write(2).
+func Write(fd uintptr, b []byte) (int, syscall.Errno) {
+	n, err := syscall.Write(int(fd), b)
+	errno, _ := err.(syscall.Errno)
+	return max(n, 0), errno
+}
 
 // Socket is for Linux. Elsewhere, callers use package net.
 type Socket struct{}
