@@ -18,11 +18,11 @@ func TestCompressionBacksOffAndRecovers(t *testing.T) {
 	repeated := func() []byte { return bytes.Repeat(stamped()[:FramePayload/2], 2) } // has the same skew
 	text := func() []byte { return bytes.Repeat([]byte("volume online...."), FramePayload)[:FramePayload] }
 
-	var p compressionProbe
+	p := compressionProbe{encoder: compressor}
 	run := func(frames int, next func() []byte) (skipped, shrunk int) {
 		for range frames {
-			before := p.left
-			if out := p.appendCompressed(nil, next()); len(out) > 0 {
+			before, frame := p.left, next()
+			if out := p.appendCompressed(nil, frame, estimateOf(frame).startSkew); len(out) > 0 {
 				shrunk++
 			} else if p.left == before-1 {
 				skipped++

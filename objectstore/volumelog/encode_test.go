@@ -122,7 +122,7 @@ func TestEncodedRoundTrip(t *testing.T) {
 func TestCompressionSkipsZerosAndRandomData(t *testing.T) {
 	o, random := attach3(t, newMemBucket(), uuid.New(), true, false), randomBytes(newRand(t, 1), FramePayload)
 	h, _ := o.putData(slices.Concat(random, make([]byte, minZeroRun), random))
-	if len(h.Extents) != 3 || h.PayloadBytes != 2*FramePayload || h.Features != 0 || skewOf(random) > randomSkew {
+	if len(h.Extents) != 3 || h.PayloadBytes != 2*FramePayload || h.Features != 0 || estimateOf(random).startSkew > randomSkew {
 		t.Errorf("extents %+v, features %#x", h.Extents, h.Features)
 	}
 }
@@ -196,7 +196,7 @@ func TestStaleFrameTableIsReplaced(t *testing.T) {
 
 // FuzzDecodeFrames also seals its input as a compressed frame, to reach the decompressor.
 func FuzzDecodeFrames(f *testing.F) {
-	f.Add(appendCompressed(nil, textBytes(FramePayload)))
+	f.Add(appendEncoded(compressor, nil, textBytes(FramePayload)))
 	f.Add(compressor.EncodeAll(textBytes(3*FramePayload), nil))
 	key := format.NewDataKey(make([]byte, format.KeyBytes))
 	f.Fuzz(func(t *testing.T, b []byte) {
