@@ -21,8 +21,15 @@ func (e *Endpoint) heardFlag(peer uuid.UUID) *atomic.Bool {
 // Read implements net.Conn.
 func (c *Conn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if n > 0 && c.heard != nil && !c.heard.Load() { // all readers share the flag, so write it rarely
-		c.heard.Store(true)
+	if n > 0 {
+		c.MarkHeard()
 	}
 	return n, err
+}
+
+// MarkHeard counts as a read for Endpoint.Heard. It is for a protocol that reads below TLS.
+func (c *Conn) MarkHeard() {
+	if c.heard != nil && !c.heard.Load() { // all readers share the flag, so write it rarely
+		c.heard.Store(true)
+	}
 }

@@ -27,8 +27,7 @@ func (c *conn) keepBulk() {
 	for retry := backoff.New(minPause, maxBulkPause); ; {
 		l, err := c.r.opt.Bulk.Dial(c.ctx, c.peer)
 		if err == nil {
-			bulk := newConn(c.r, l, true)
-			bulk.isBulk = true
+			bulk := newBulkConn(c.r, l, true)
 			context.AfterFunc(c.ctx, func() { bulk.end(net.ErrClosed) })
 			bulk.run(func() { c.bulk.Store(bulk) })
 			c.end(bulk.over)
@@ -42,9 +41,7 @@ func (c *conn) keepBulk() {
 }
 
 func (r *Replicator) serveBulk(l net.Conn) {
-	c := newConn(r, l.(*link.Conn), false)
-	c.isBulk = true
-	c.run(func() {})
+	newBulkConn(r, l.(*link.Conn), false).run(func() {})
 }
 
 // route says which connection carries a lane's records. The volume's mutex guards it. The records

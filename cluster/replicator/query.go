@@ -12,6 +12,9 @@ const (
 	featureQuery = 1 << 0
 	// featureLeaving asks the owners for end records: see Replicator.AwaitEnds.
 	featureLeaving = 1 << 1
+	// featureCanSeal and featureSealed appear only on bulk connections: see sealing.go.
+	featureCanSeal = 1 << 2
+	featureSealed  = 1 << 3
 	// featuresKnown is set in conn.features once a ping has arrived.
 	featuresKnown = 1 << 8
 )
@@ -32,7 +35,12 @@ func (r *Replicator) features() byte {
 // pinged records the peer's features.
 func (c *conn) pinged(features uuid.UUID) {
 	now := featuresKnown | uint32(features[0])
-	if c.features.Swap(now) != now && c.owner && !c.isBulk {
+	was := c.features.Swap(now)
+	switch {
+	case was == now:
+	case c.isBulk:
+		c.advanceSealing(now)
+	case c.owner:
 		c.r.wake() // queries or end records may be due
 	}
 }
