@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/internal/lineage"
@@ -23,7 +24,15 @@ type following struct {
 	restored uint64 // the epoch of the restore with which the cluster got the volume, or 0; set before any load
 
 	readBucket time.Time // when follow last did; only it uses this
+
+	inPlace atomic.Int64 // objects in a row that were cached without reading their payload
 }
+
+// inPlaceObjects in a row show that a replica will hardly read the payloads that it receives.
+const inPlaceObjects = 8
+
+// needsPayloads reports whether received payloads should stay in memory for admitFollowed.
+func (f *following) needsPayloads() bool { return f.inPlace.Load() < inPlaceObjects }
 
 type loading struct {
 	lsn    LSN

@@ -79,39 +79,59 @@ func (k *kept) drop() {
 	}
 }
 
-// read fills into with bytes of the payload at loc, from its byte off on, if it is here.
-func (k *kept) read(loc Location, off int64, into [][]byte) bool {
-	block := loc.Block + uint32(off/BlockSize)
-	off %= BlockSize
+// hold returns the last payload of a segment that begins at or before a block. The caller leaves its memory.
+func (k *kept) hold(segment uint64, block uint32) (keptPayload, bool) {
 	k.mu.Lock()
+	defer k.mu.Unlock()
 	low, high := k.head, len(k.list) // the first that is beyond the block is within [low, high]
 	for low < high {
 		mid := int(uint(low+high) / 2)
-		if l := k.list[mid].loc; l.Segment > loc.Segment || l.Segment == loc.Segment && l.Block > block {
+		if l := k.list[mid].loc; l.Segment > segment || l.Segment == segment && l.Block > block {
 			high = mid
 		} else {
 			low = mid + 1
 		}
 	}
-	if low == k.head {
-		k.mu.Unlock()
-		return false
+	if low == k.head || k.list[low-1].loc.Segment != segment {
+		return keptPayload{}, false
 	}
 	p := k.list[low-1]
-	off += int64(block-p.loc.Block) * BlockSize
+	p.memory.Hold()
+	return p, true
+}
+
+// read fills into with bytes of the payload at loc, from its byte off on, if it is here.
+func (k *kept) read(loc Location, off int64, into [][]byte) bool {
+	block := loc.Block + uint32(off/BlockSize)
+	p, ok := k.hold(loc.Segment, block)
+	if !ok {
+		return false
+	}
+	defer p.memory.Leave()
+	off = off%BlockSize + int64(block-p.loc.Block)*BlockSize
 	end := off
 	for _, b := range into {
 		end += int64(len(b))
 	}
-	if p.loc.Segment != loc.Segment || end > p.length {
-		k.mu.Unlock()
+	if end > p.length {
 		return false
 	}
-	p.memory.Hold()
-	k.mu.Unlock()
 	copyPieces(into, p.pieces, off)
-	p.memory.Leave()
 	return true
+}
+
+// Lend returns the payload at loc if it is still in memory, and otherwise nil. The caller must not
+// change it, and leaves the Memory when it is done.
+func (j *Journal) Lend(loc Location) ([][]byte, Memory) {
+	p, ok := j.kept.hold(loc.Segment, loc.Block)
+	if !ok {
+		return nil, nil
+	}
+	if p.loc != loc {
+		p.memory.Leave()
+		return nil, nil
+	}
+	return p.pieces, p.memory
 }
 
 // copyPieces fills into with what from holds from off on.
