@@ -55,6 +55,29 @@ func TestWriteDoesNotWaitForTheIndexOfADeletion(t *testing.T) {
 	}
 }
 
+// Moving a line takes a millisecond here.
+func TestWriteDoesNotWaitForAWholeYield(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := openDisk(t, vfs.Faulty(vfs.NewMem(), func(op vfs.Op, name string, _ int64, n int) error {
+			if op == vfs.OpRead && name == diskPath && n >= lineBytes {
+				time.Sleep(time.Millisecond)
+			}
+			return nil
+		}), 640)
+		writeLines(v, 0, 640, Fetched)
+		v.Outdate(0, 320*LineSectors)
+		yielded := make(chan bool)
+		go func() { yielded <- v.d.Yield(ctx, fileBytes(320)) }()
+		synctest.Wait()
+		began := time.Now()
+		writeLines(v, 320, 1, Fetched)
+		if took := time.Since(began); !<-yielded || took > 150*time.Millisecond {
+			t.Errorf("the file has not shrunk, or a write took %s", took)
+		}
+		wantLines(t, v, 320, 320, 320)
+	})
+}
+
 func TestEvictionSetsPinnedLinesAsideInSteps(t *testing.T) {
 	v := openDisk(t, vfs.NewMem(), 3*scanStep)
 	fillIndex(t, v)

@@ -66,16 +66,24 @@ func (d *Disk) Yield(ctx context.Context, size int64) bool {
 		defer d.mu.Unlock()
 		return d.Up() && size >= 0 && keep < x.slots && keep >= min(x.slots-x.lists[listFree].n, d.limitLocked())
 	}
-	vacate := update{source: callback, call: func() {
-		if !possible() {
-			return
-		}
-		if err := d.vacate(keep); err != nil {
-			d.fail(err)
-		}
-	}}
-	if !possible() || !d.enqueue(ctx, vacate, 0) || !d.Wait(ctx) {
+	if !possible() {
 		return false
+	}
+	before, _ := d.Footprint()
+	for slots := uint32(slotsIn(before)); slots > keep; { // others' updates are applied between the steps
+		slots -= min(slots-keep, groupSlots)
+		left := slots
+		vacate := update{source: callback, call: func() {
+			if !possible() || left >= x.slots {
+				return
+			}
+			if err := d.vacate(left); err != nil {
+				d.fail(err)
+			}
+		}}
+		if !d.enqueue(ctx, vacate, 0) || !d.Wait(ctx) {
+			return false
+		}
 	}
 	now, _ := d.Footprint()
 	return now <= size
