@@ -23,7 +23,8 @@ const (
 type Changes struct {
 	Size      int64 // of the disk
 	DataBytes int64 // of the changes that are not zeros
-	// Each calls emit for every change, in any order. Changes that overlap have the same content.
+	// Each calls emit for every change, in any order. Changes that overlap have the same content,
+	// unless the range is emitted as zeros in between. The later change then counts.
 	Each func(ctx context.Context, emit func(Change) error) error
 }
 
@@ -43,6 +44,30 @@ func (c Changes) WithProgress(report func(bytes int64)) Changes {
 			return emit(x)
 		})
 	}}
+}
+
+// WriteFile is like the function WriteFile, for the changes to an empty disk.
+func (c Changes) WriteFile(ctx context.Context, path string) error {
+	return replaceImage(path, c.Size, func(f imageFile) error { return c.writeTo(ctx, f) })
+}
+
+// WriteFullQcow2 is Pieces.WriteQcow2 for the changes to an empty disk.
+func (c Changes) WriteFullQcow2(ctx context.Context, path string, origin Origin) error {
+	return writeQcow2(ctx, path, c.Size, origin, nil, func(w *qcow2Writer) error { return c.writeTo(ctx, w) })
+}
+
+func (c Changes) writeTo(ctx context.Context, f io.WriterAt) error {
+	return c.Each(ctx, func(x Change) error {
+		if x.Data != nil {
+			return Chunk{x.Offset, x.Data}.writeTo(f)
+		}
+		for off, end := x.Offset, x.Offset+x.Length; off < end && ctx.Err() == nil; off += MaxChunk {
+			if _, err := f.WriteAt(zeros[:min(end-off, MaxChunk)], off); err != nil {
+				return err
+			}
+		}
+		return ctx.Err()
+	})
 }
 
 // WriteChanges writes changes as a stream.
