@@ -35,7 +35,7 @@ func TestEveryRouteChecksTheRole(t *testing.T) {
 				t.Errorf("%s %s with token %q: %d", r.Method, r.Path, token, w.Code)
 			}
 		}
-		if w := CallRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || r.ID == "getImportDigests" || slices.Contains(adminOnly, r.ID)) {
+		if w := CallRemote(n, viewer, r.Method, r.Path, nil); w.Code == 401 || (w.Code == 403) != (r.Method != "GET" || r.ID == "exportImage" || r.ID == "holdPast" || r.ID == "getImportDigests" || slices.Contains(adminOnly, r.ID)) {
 			t.Errorf("%s %s as a viewer: %d", r.Method, r.Path, w.Code)
 		}
 	}

@@ -94,10 +94,10 @@ func printHistorySet(w io.Writer, v api.Volume) {
 }
 
 func (c *cli) volumeHistory() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "history NAME", Short: "Show the times to which a volume can be restored, their cost and the write rate", Args: cobra.ExactArgs(1),
 		Long: `Show the window of a volume's history, its granularity, its cost, and the writes and snapshots in it.
-"volume set --history" turns history on. "volume revert" and "volume clone" take a past state with --at.`,
+"volume set --history" turns history on. "volume revert", "clone" and "export" take a past state with --at.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			t, err := node.VolumeTimeline(ctx, args[0])
 			if err != nil {
@@ -110,6 +110,9 @@ func (c *cli) volumeHistory() *cobra.Command {
 			return c.print(t, func(w io.Writer) { printTimeline(w, t, snapshots) })
 		}),
 	}
+	var source bucketSource
+	c.orFromBucket(cmd, &source, func(ctx context.Context, args []string) error { return c.printStoredHistory(ctx, &source, args[0]) })
+	return cmd
 }
 
 func printTimeline(w io.Writer, t api.Timeline, snapshots []api.Snapshot) {

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -193,90 +191,3 @@ func (c *cli) imageMeter(what, remains string, total int64) (report func(off, si
 		return readingOf(what+": ", api.Operation{Done: done.Load(), Total: total, Unit: "bytes"})
 	})
 }
-
-// exportImage lets the gateway choose the order for a file, which suits a fragmented volume.
-func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path string) error {
-	what, remains := "export "+name, "syncing the file"
-	if began := false; path != "-" {
-		err := node.ExportPieces(ctx, name, func(p diskimage.Pieces) error {
-			began = true
-			report, stop := c.imageMeter(what, remains, p.Size)
-			defer stop()
-			return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteFile(ctx, path)
-		})
-		if began || api.CodeOf(err) != api.CodeInvalid { // an older gateway lacks the format
-			return err
-		}
-	}
-	return node.ExportImage(ctx, name, func(s diskimage.Source) error {
-		s, stop := c.imageProgress(what, remains, s)
-		defer stop()
-		if path == "-" {
-			return diskimage.WriteRaw(ctx, c.stdout, s)
-		}
-		return diskimage.WriteFile(ctx, path, s)
-	})
-}
-
-func (c *cli) volumeExport() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "export NAME[@SNAPSHOT] FILE", Short: "Write a volume or snapshot to a disk image", Args: cobra.ExactArgs(2),
-		Long: `Write a volume to a sparse raw or qcow2 image on this machine. FILE appears only when it is complete;
-"-" is standard output, for a raw image. For a consistent image of a volume in use, export a snapshot.
-
-With --since, only the changes since an earlier snapshot are downloaded. FILE is then a qcow2 image
-whose backing file is the export of that snapshot. Reading it needs all files of the chain, and
-"isergate volume import --follow-backing" or QEMU 5.2 or later.`,
-		Example: `  isergate volume export vm@monday vm.raw
-  isergate volume export vm@monday monday.qcow2 --format qcow2
-  isergate volume export vm@tuesday tuesday.qcow2 --since monday`,
-	}
-	flags := addExportFlags(cmd)
-	force := cmd.Flags().Bool("force", false, "replace FILE if it exists, unless a guest is using it")
-	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-		name, path := args[0], args[1]
-		if err := flags.complete(cmd, name, path); err != nil {
-			return err
-		}
-		switch info, err := os.Lstat(path); {
-		case err != nil || path == "-":
-		case !info.Mode().IsRegular():
-			return api.Errorf(api.CodeInvalid, `%q is not a regular file: export to "-" and redirect the output`, path)
-		case !*force:
-			return api.Errorf(api.CodeConflict, "%q exists: choose another name, or replace it with --force", path)
-		}
-		if flags.format == diskimage.Raw && diskimage.NameContradictsRaw(path) {
-			c.warn(`the image is raw although its name ends in %s: use --format qcow2, or "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
-		}
-		if flags.format == diskimage.Qcow2 && slices.Contains([]string{".raw", ".img"}, filepath.Ext(path)) {
-			c.warn("the image is qcow2 although its name ends in %s", filepath.Ext(path))
-		}
-		c.warnOfSourceInUse(ctx, node, name)
-		export := c.exportFull
-		if flags.since != "" {
-			export = c.exportSince
-		}
-		before, _ := node.Volume(ctx, name) // the export reports a failure
-		if err := export(ctx, node, name, path, flags); err != nil {
-			if errors.Is(err, diskimage.ErrInterrupted) {
-				if _, why := node.WhoAmI(ctx); api.CodeOf(why) == api.CodeDenied {
-					err = fmt.Errorf("%w: the token has been revoked, or has expired", err)
-				}
-			}
-			return fmt.Errorf("export failed: %w", err)
-		}
-		if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {
-			c.warn("volume %s changed owner during the export; if hosts wrote to it meanwhile, the image may be inconsistent", name)
-		} else if err == nil && changeCount(after) != changeCount(before) {
-			c.warn("volume %s changed during the export, so the image may be inconsistent: export a snapshot instead", name)
-		}
-		if path == "-" {
-			return nil
-		}
-		return c.done("Exported %s to %s.", name, path)
-	})
-	return cmd
-}
-
-// changeCount grows with each change to a volume within an epoch, but not when collection moves data.
-func changeCount(v api.Volume) uint64 { return v.Watermarks.Acked.LSN - v.Relocations }

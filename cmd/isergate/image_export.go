@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,11 +20,160 @@ import (
 
 const finishingQcow2 = "computing the checksum and syncing the file"
 
+func (c *cli) volumeExport() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "export NAME[@SNAPSHOT] FILE", Short: "Write a volume, a snapshot or a past state to a disk image", Args: cobra.ExactArgs(2),
+		Long: `Write a volume to a sparse raw or qcow2 image on this machine. FILE appears only when it is complete;
+"-" is standard output, for a raw image. For a consistent image of a volume in use, export a snapshot,
+or a time in its history with --at.
+
+With --from, the disk is read straight from a bucket or mirror. That needs no gateway and only read
+access, and the site can keep running. The image is one crash-consistent state, whose time is printed.
+If the history lacks the time of --at, or with a snapshot, a versioned bucket is read as it was then.
+
+With --since, only the changes since an earlier snapshot are downloaded. FILE is then a qcow2 image
+whose backing file is the export of that snapshot. Reading it needs all files of the chain, and
+"isergate volume import --follow-backing" or QEMU 5.2 or later.
+
+` + atHelp,
+		Example: `  isergate volume export vm@monday vm.raw
+  isergate volume export vm vm.raw --at 13:05
+  isergate volume export vm vm.raw --from 's3://my-bucket/site1?region=eu-central-1' --key-file master.key
+  isergate volume export vm@monday monday.qcow2 --format qcow2
+  isergate volume export vm@tuesday tuesday.qcow2 --since monday`,
+	}
+	flags := addExportFlags(cmd)
+	cmd.RunE = c.asks(func(ctx context.Context, node *api.Client, args []string) error {
+		name, path := args[0], args[1]
+		if err := c.checkExport(cmd, flags, name, path); err != nil {
+			return err
+		}
+		c.warnOfSourceInUse(ctx, node, name)
+		export := c.exportPresent
+		if flags.at.given {
+			export = c.exportPast
+		}
+		result, err := export(ctx, node, name, path, flags)
+		if errors.Is(err, diskimage.ErrInterrupted) {
+			if _, why := node.WhoAmI(ctx); api.CodeOf(why) == api.CodeDenied {
+				err = fmt.Errorf("%w: the token has been revoked, or has expired", err)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("export failed: %w", err)
+		}
+		return c.printExported(result, name, path)
+	})
+	var source bucketSource
+	addKeyFlags(cmd, &source.keys)
+	c.orFromBucket(cmd, &source, func(ctx context.Context, args []string) error {
+		if err := c.checkExport(cmd, flags, args[0], args[1]); err != nil {
+			return err
+		}
+		return c.exportFromBucket(ctx, &source, args[0], args[1], flags)
+	}, "key-file", "key-command")
+	return cmd
+}
+
+// checkExport refuses an export before anything is read.
+func (c *cli) checkExport(cmd *cobra.Command, f *exportFlags, name, path string) error {
+	if err := f.complete(cmd, name, path); err != nil {
+		return err
+	}
+	switch info, err := os.Lstat(path); {
+	case err != nil || path == "-":
+	case !info.Mode().IsRegular():
+		return api.Errorf(api.CodeInvalid, `%q is not a regular file: export to "-" and redirect the output`, path)
+	case !f.force:
+		return api.Errorf(api.CodeConflict, "%q exists: choose another name, or replace it with --force", path)
+	}
+	if f.format == diskimage.Raw && diskimage.NameContradictsRaw(path) {
+		c.warn(`the image is raw although its name ends in %s: use --format qcow2, or "qemu-img convert" for other formats, or pipe "-" into a compressor`, filepath.Ext(path))
+	}
+	if f.format == diskimage.Qcow2 && slices.Contains([]string{".raw", ".img"}, filepath.Ext(path)) {
+		c.warn("the image is qcow2 although its name ends in %s", filepath.Ext(path))
+	}
+	return nil
+}
+
+// exported is the result of an export.
+type exported struct {
+	Done            bool      `json:"done"`
+	AsOf            time.Time `json:"as_of,omitzero"` // with --at or --from
+	SnapshotUUID    string    `json:"snapshot_uuid,omitempty"`
+	DownloadedBytes int64     `json:"downloaded_bytes,omitempty"`
+}
+
+func (c *cli) printExported(e exported, name, path string) error {
+	if !e.AsOf.IsZero() {
+		name += " as of " + exactly(e.AsOf)
+	}
+	if path == "-" {
+		if !e.AsOf.IsZero() {
+			c.note("exported %s", name)
+		}
+		return nil
+	}
+	e.Done = true
+	return c.print(e, func(w io.Writer) {
+		fmt.Fprintf(w, "Exported %s to %s.\n", name, path)
+		if e.DownloadedBytes > 0 {
+			fmt.Fprintf(w, "Downloaded %s.\n", size(e.DownloadedBytes))
+		}
+	})
+}
+
+// exportPresent writes a snapshot, or a volume that hosts may be changing.
+func (c *cli) exportPresent(ctx context.Context, node *api.Client, name, path string, f *exportFlags) (none exported, _ error) {
+	export := c.exportFull
+	if f.since != "" {
+		export = c.exportSince
+	}
+	before, _ := node.Volume(ctx, name) // the export reports a failure
+	if err := export(ctx, node, name, path, f); err != nil {
+		return none, err
+	}
+	if after, err := node.Volume(ctx, name); err == nil && after.Epoch != before.Epoch {
+		c.warn("volume %s changed owner during the export; if hosts wrote to it meanwhile, the image may be inconsistent", name)
+	} else if err == nil && changeCount(after) != changeCount(before) {
+		c.warn("volume %s changed during the export, so the image may be inconsistent: export a snapshot instead", name)
+	}
+	return none, nil
+}
+
+// exportPast writes a state of a volume's history, through a temporary snapshot.
+func (c *cli) exportPast(ctx context.Context, node *api.Client, name, path string, f *exportFlags) (result exported, _ error) {
+	if strings.Contains(name, "@") {
+		return result, api.Errorf(api.CodeInvalid, "give a snapshot or a time, not both")
+	}
+	v, err := node.Volume(ctx, name)
+	if err != nil {
+		return result, err
+	}
+	at, err := f.at.in(v)
+	if err != nil {
+		return result, err
+	}
+	stop := sync.OnceFunc(c.progress(func() string { return "export " + name + ": finding that state" }))
+	defer stop()
+	err = node.HoldPast(ctx, v.UUID, *at, func(s api.Snapshot) error {
+		stop()
+		result.AsOf = s.Created
+		return c.exportFull(ctx, node, name+"@"+s.Name, path, f)
+	})
+	return result, err
+}
+
 // exportFlags choose between a raw, a full qcow2 and an incremental export.
-type exportFlags struct{ format, since, backing string }
+type exportFlags struct {
+	format, since, backing string
+	force                  bool
+	at                     *atFlag
+}
 
 func addExportFlags(cmd *cobra.Command) *exportFlags {
-	f := new(exportFlags)
+	f := &exportFlags{at: addAtFlag(cmd)}
+	cmd.Flags().BoolVar(&f.force, "force", false, "replace FILE if it exists, unless a guest is using it")
 	cmd.Flags().StringVar(&f.format, "format", "", "raw or qcow2 (default: raw, or qcow2 with --since)")
 	cmd.Flags().StringVar(&f.since, "since", "", "write only the changes since an earlier `SNAPSHOT` of the volume")
 	cmd.Flags().StringVar(&f.backing, "backing", "", "`FILE` that holds the export of the earlier snapshot (default: found next to the new file)")
@@ -88,12 +241,16 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 			return nil // it is unknown which snapshot had the name
 		}
 	}
+	c.recordExport(ctx, name, path, origin)
+	return nil
+}
+
+func (c *cli) recordExport(ctx context.Context, name, path string, origin diskimage.Origin) {
 	stop := c.progress(func() string { return "export " + name + ": computing the checksum" })
 	err := diskimage.RecordExport(ctx, path, origin) // without it, an incremental export needs --backing
 	if stop(); err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		c.warn("the image is complete, but its checksum was not recorded: %v", err)
 	}
-	return nil
 }
 
 func exportOrigin(s api.Snapshot) diskimage.Origin {
@@ -176,3 +333,30 @@ func (c *cli) verifyBacking(ctx context.Context, backing *diskimage.Backing, s a
 	defer stop()
 	return backing.Verify(ctx, func(off int64) { report(off, s.SizeBytes) })
 }
+
+// exportImage lets the gateway choose the order for a file, which suits a fragmented volume.
+func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path string) error {
+	what, remains := "export "+name, "syncing the file"
+	if began := false; path != "-" {
+		err := node.ExportPieces(ctx, name, func(p diskimage.Pieces) error {
+			began = true
+			report, stop := c.imageMeter(what, remains, p.Size)
+			defer stop()
+			return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteFile(ctx, path)
+		})
+		if began || api.CodeOf(err) != api.CodeInvalid { // an older gateway lacks the format
+			return err
+		}
+	}
+	return node.ExportImage(ctx, name, func(s diskimage.Source) error {
+		s, stop := c.imageProgress(what, remains, s)
+		defer stop()
+		if path == "-" {
+			return c.writeStdout(ctx, s)
+		}
+		return diskimage.WriteFile(ctx, path, s)
+	})
+}
+
+// changeCount grows with each change to a volume within an epoch, but not when collection moves data.
+func changeCount(v api.Volume) uint64 { return v.Watermarks.Acked.LSN - v.Relocations }

@@ -82,7 +82,7 @@ func (c *cli) bucket() *cobra.Command {
 			c.defaultToServiceEnvironment()
 			defer c.createAsBucketOwner(args[0])() // opening a directory restores its missing folders
 			var read gateway.ReadSoFar
-			stop := c.meter(func() reading { return reading{text: inspected(&read), done: read.Bytes.Load(), unit: "bytes"} })
+			stop := c.meterReads(&read)
 			volumes, err := gateway.InspectBucketAt(ctx, args[0], at, verify, &read, keys)
 			stop()
 			if err != nil {
@@ -155,19 +155,23 @@ func inspected(read *gateway.ReadSoFar) string {
 func printBucket(w io.Writer, volumes []api.BucketVolume, keysGiven bool) {
 	row(w, "NAME", "UUID", "SIZE", "BLOCK", "EPOCH", "GENERATION", "LSN", "TIME", "OBJECTS", "BYTES", "MASTER KEY", "DELETED", "STATE")
 	for _, v := range volumes {
-		state := "ok"
-		if v.Error != "" || len(v.Damaged) > 0 {
-			state = "damaged"
-		} else if v.Purging {
-			state = "purging"
-		} else if len(v.Obstacles) > 0 {
-			state = "not restorable"
-		} else if v.BeyondCut > 0 {
-			state = "incomplete"
-		} else if keysGiven && v.Encrypted && !v.Authenticated {
-			state = "wrong key"
-		}
-		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), yes(v.Deleted || v.Purging), state)
+		row(w, dash(v.Name), v.UUID, size(v.SizeBytes), v.BlockSize, v.Epoch, v.Generation, v.LSN, when(v.Time), v.Objects, size(v.Bytes), dash(v.MasterKey), yes(v.Deleted || v.Purging), storedState(v, keysGiven))
 	}
 	printBucketLineage(w, volumes)
+}
+
+func storedState(v api.BucketVolume, keysGiven bool) string {
+	switch {
+	case v.Error != "" || len(v.Damaged) > 0:
+		return "damaged"
+	case v.Purging:
+		return "purging"
+	case len(v.Obstacles) > 0:
+		return "not restorable"
+	case v.BeyondCut > 0:
+		return "incomplete"
+	case keysGiven && v.Encrypted && !v.Authenticated:
+		return "wrong key"
+	}
+	return "ok"
 }

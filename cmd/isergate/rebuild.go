@@ -88,9 +88,7 @@ rebuild would fail or leave anything out.
 			return err
 		}),
 	}
-	cmd.Flags().StringVar(&drill.Keys.KeyFile, "key-file", "", "file with the site's master keys")
-	cmd.Flags().StringVar(&drill.Keys.KeyCommand, "key-command", "", "shell command that prints the master keys")
-	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
+	addKeyFlags(cmd, &drill.Keys)
 	cmd.Flags().StringVar(&drill.Site, "site", "", "the site's `ID`, if the bucket holds several")
 	addPastFlag(cmd, &drill.At)
 	cmd.Flags().BoolVar(&drill.Verify, "verify", false, "download and authenticate all data, which may cost money")

@@ -118,7 +118,7 @@ func (c *cli) snapshotWait() *cobra.Command {
 }
 
 func (c *cli) snapshotList() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "list [VOLUME]", Short: "List snapshots, and whether each is in the bucket", Args: cobra.MaximumNArgs(1),
 		Long: `List snapshots, oldest first. At LEVEL object, a snapshot is in the bucket.
 
@@ -138,6 +138,7 @@ more than their sum, because they share data.`,
 			return errors.Join(c.print(all, func(w io.Writer) { printSnapshots(w, all) }), err)
 		}),
 	}
+	return c.listsFromBucket(cmd, c.printStoredSnapshots)
 }
 
 // allSnapshots continues past a volume whose owner is unavailable.

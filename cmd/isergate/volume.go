@@ -153,6 +153,10 @@ func (c *cli) volumeList() *cobra.Command {
 	by = addSortFlag(cmd, "iops", "throughput", "latency")
 	c.withDetails(cmd).MarkFlagsMutuallyExclusive("sort", "details")
 	cmd.MarkFlagsMutuallyExclusive("sort", "deleted")
+	c.listsFromBucket(cmd, c.printStoredVolumes)
+	for _, needsGateway := range []string{"deleted", "label", "sort", "details"} {
+		cmd.MarkFlagsMutuallyExclusive("from", needsGateway)
+	}
 	return cmd
 }
 

@@ -84,6 +84,7 @@ func table() []endpoint {
 
 		route("PUT /v1/volumes/{name}/image?"+importQuery(), "importImage", RoleOperator, "Create a volume from a disk image", bind(importImage), binaryBody, strictQuery, propagate),
 		route("GET /v1/volumes/{name}/image?format&since", "exportImage", RoleOperator, "Download a volume as a disk image", raw(octetStream, exportImage), strictQuery),
+		route("GET /v1/volumes/{name}/past?at", "holdPast", RoleOperator, "Describe a temporary snapshot of a past time in one line of JSON, and keep it until the caller disconnects", raw(octetStream, holdPast), strictQuery),
 		route("POST /v1/volumes/{name}/import", "beginImport", RoleOperator, "Begin a pass that creates a volume, resumes its import or updates it", namedBody(ImportPassService.BeginImport), current, propagate, requires("source")),
 		route("GET /v1/volumes/{name}/import/digests?pass&offset", "getImportDigests", RoleOperator, "Get the digests of a volume's blocks during a pass", bind(importDigests), atOwner, strictQuery),
 		route("DELETE /v1/volumes/{name}/import", "cancelImport", RoleOperator, "Return a volume to the last finished pass of its import", named(ImportPassService.CancelImport), atOwner, refresh, propagate),

@@ -53,6 +53,7 @@ type (
 		RemoveACL(ctx context.Context, target, initiator string) error
 	}
 	snapshotVerbs interface {
+		api.PastService
 		api.Reverter
 		api.ScheduleService
 		api.SnapshotLabeler

@@ -29,6 +29,7 @@ type Node interface {
 	api.MeterService
 	api.MirrorService
 	api.OverviewService
+	api.PastService
 	api.PieceService
 	api.Refresher
 	api.SettingsService

@@ -17,7 +17,7 @@ import (
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
-// A clone or rollback at a past time goes through a temporary snapshot, which is named after that time.
+// A clone, rollback or export at a past time goes through a temporary snapshot, which is named after that time.
 func pastPrefix(s volumelog.PastState) string {
 	return "at:" + s.Time.UTC().Format("20060102T150405.000Z") + ":"
 }
@@ -29,7 +29,7 @@ func IsPastOrigin(o *api.Origin, s volumelog.PastState) bool {
 
 // ClonePast is Clone for a state of the volume's history.
 func (v *Volume) ClonePast(ctx context.Context, from volumelog.PastState, entry catalog.Volume) error {
-	return v.withPast(ctx, from, func(s cache.Snapshot) error { return v.Clone(ctx, s, entry) })
+	return v.WithPast(ctx, from, func(s cache.Snapshot) error { return v.Clone(ctx, s, entry) })
 }
 
 // RollbackToPast is Rollback for a state of the volume's history.
@@ -39,10 +39,11 @@ func (v *Volume) RollbackToPast(ctx context.Context, to volumelog.PastState) err
 	if err := v.markRollback(&draft, uuid.New()); err != nil { // refuse before the snapshot is built
 		return err
 	}
-	return v.withPast(ctx, to, func(s cache.Snapshot) error { return v.Rollback(ctx, s) })
+	return v.WithPast(ctx, to, func(s cache.Snapshot) error { return v.Rollback(ctx, s) })
 }
 
-func (v *Volume) withPast(ctx context.Context, state volumelog.PastState, use func(cache.Snapshot) error) error {
+// WithPast calls use with a temporary snapshot of a state of the volume's history.
+func (v *Volume) WithPast(ctx context.Context, state volumelog.PastState, use func(cache.Snapshot) error) error {
 	engine, err := v.Served()
 	if err = cmp.Or(rules.Allow(v.Entry(), rules.Modify), err); err != nil {
 		return err

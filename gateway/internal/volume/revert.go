@@ -42,7 +42,7 @@ func (v *Volume) Revert(ctx context.Context, to cache.Snapshot, shutOut func(con
 
 // RevertToPast is Revert for a state of the volume's history.
 func (v *Volume) RevertToPast(ctx context.Context, to volumelog.PastState, shutOut func(context.Context) error) (out Reverted, _ error) {
-	err := v.withPast(ctx, to, func(s cache.Snapshot) (err error) {
+	err := v.WithPast(ctx, to, func(s cache.Snapshot) (err error) {
 		out, err = v.Revert(ctx, s, shutOut)
 		return err
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/cost"
+	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -39,6 +40,32 @@ func (a *Service) findPast(ctx context.Context, v *volume.Volume, snapshot strin
 		err = rules.Conflict("volume %s was being imported at that time: choose a time before or after that pass", v.Name()).Because(api.ReasonNotInHistory)
 	}
 	return past, err
+}
+
+// HoldPast implements api.PastService. The owner takes the snapshot, and any node can read it.
+func (a *Service) HoldPast(ctx context.Context, name string, at time.Time, use func(api.Snapshot) error) error {
+	if err := a.opt.Volumes.Refresh(); err != nil { // two nodes must not take each other for the owner
+		return err
+	}
+	v, err := a.opt.VolumeByName(name)
+	if err != nil {
+		return err
+	}
+	return a.opt.Fleet.AtOwner(ctx, v.ID, fleet.Once, func(ctx context.Context, owner fleet.Node) error {
+		if owner != a.opt.Fleet.Local {
+			return owner.HoldPast(ctx, v.ID.String(), at, use)
+		}
+		_, err := base.WithVolume(a.opt.Node, v.ID.String(), func(v *volume.Volume, _ *cache.Volume) (none struct{}, _ error) {
+			past, err := a.findPast(ctx, v, "", at)
+			if err != nil {
+				return none, err
+			}
+			return none, v.WithPast(ctx, past, func(s cache.Snapshot) error {
+				return use(volume.APISnapshot(new(a.opt.Catalog.State()), v.Entry(), s))
+			})
+		})
+		return err
+	})
 }
 
 func (a *Service) rollbackToPast(ctx context.Context, v *volume.Volume, r api.RollbackVolume) (api.Volume, error) {
@@ -76,14 +103,14 @@ func (a *Service) VolumeTimeline(ctx context.Context, name string) (api.Timeline
 		}
 		state := a.opt.Catalog.State()
 		out.MonthlyCost = float64(out.KeptBytes) / float64(units.GiB) * cost.Charged(prices, &state, s.Bucket).StoragePerGiB
-		out.Writes, out.IntervalSeconds = writeIntervals(s.History, log.Writes)
+		out.Writes, out.IntervalSeconds = WriteIntervals(s.History, log.Writes)
 		return out, err
 	})
 }
 
-// writeIntervals sums writes in round intervals that cover the window. Writes that a wrong clock has
+// WriteIntervals sums writes in round intervals that cover the window. Writes that a wrong clock has
 // dated outside it are left out.
-func writeIntervals(w api.HistoryWindow, writes []volumelog.HistoryWrite) (list []api.WriteInterval, seconds float64) {
+func WriteIntervals(w api.HistoryWindow, writes []volumelog.HistoryWrite) (list []api.WriteInterval, seconds float64) {
 	start, keep := w.Start, settings.Duration(w.Seconds)
 	if start.After(w.End) || w.End.Sub(start) > keep+cache.MaxHistory {
 		start = w.End.Add(-keep)
