@@ -13,7 +13,10 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/demo"
 	"github.com/isergate/isergate/cmd/isergate/internal/owner"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
 )
+
+const demoDir = "isergate-demo"
 
 func (c *cli) demo() *cobra.Command {
 	steps := demo.Steps()
@@ -23,6 +26,9 @@ func (c *cli) demo() *cobra.Command {
 		Long: `Run three nodes on a directory bucket, with a disk that a built-in host writes and verifies over iSER.
 It needs no root and at most 2 GiB of disk. Ctrl-C stops it and deletes its data.
 
+With --bucket, it uploads to a new prefix in your own store, and removes that prefix when it stops. It
+first prints its limits there, what they may cost, and what a versioned or locked bucket keeps.
+
 While it runs, take these steps from another terminal. Each ends by comparing the whole disk with what
 the host has written.
 
@@ -30,19 +36,28 @@ the host has written.
   revert   overwrite part of the disk, and get it back as it was
   rebuild  destroy all nodes, and rebuild the site from the bucket`,
 	}
-	dir := cmd.Flags().String("dir", "isergate-demo", "directory for the demo's data")
+	dir := cmd.Flags().String("dir", demoDir, "directory for the demo's data")
+	bucket := cmd.Flags().String("bucket", "", "`URL` of your own store, below which the demo makes and removes a prefix")
 	cmd.RunE = c.does(func(ctx context.Context, args []string) error {
 		root, err := filepath.Abs(*dir)
 		if err != nil {
 			return err
 		}
 		if len(args) > 0 {
+			if *bucket != "" {
+				return api.Errorf(api.CodeInvalid, "a step uses the bucket of the running demo: leave --bucket out")
+			}
 			if !slices.Contains(steps, args[0]) {
 				return api.Errorf(api.CodeInvalid, "unknown step %q: use one of %s", args[0], strings.Join(steps, ", "))
 			}
 			return demo.Take(ctx, root, args[0], c.stdout)
 		}
-		opt := demo.Options{Dir: root, Program: self(), Out: c.stdout, Note: c.note}
+		opt := demo.Options{Dir: root, Bucket: *bucket, Program: self(), Out: c.stdout, Note: c.note}
+		if *bucket != "" {
+			c.defaultToServiceEnvironment()
+		} else if cmd.Flags().Changed("bucket") {
+			return api.Errorf(api.CodeInvalid, "--bucket is empty: give a URL, or leave it out")
+		}
 		if cmd.Flags().Changed("dir") {
 			opt.StepFlags = " --dir " + owner.Quote(root)
 		}
@@ -54,4 +69,12 @@ the host has written.
 		return demo.Run(ctx, opt)
 	})
 	return cmd
+}
+
+// demoAddress returns the API of a demo in the working directory, if no other gateway can be meant.
+func (c *cli) demoAddress() string {
+	if c.apiGiven() || exists(config.DefaultDataDir) || !exists(demoDir) || serviceInUse() {
+		return ""
+	}
+	return demo.APIOf(demoDir)
 }

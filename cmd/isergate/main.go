@@ -218,7 +218,7 @@ func (c *cli) command() *cobra.Command {
 	root.AddCommand(c.host(), c.demo())
 	root.Long = "isergate serves disks to hosts over iSCSI and iSER, and keeps their data in an S3 bucket.\n\n" + dailyHelp(root) + `
 "isergate serve" runs the gateway; the other commands talk to a running one: the one that
---api names, else one that runs in ./isergate-data, else the installed service.`
+--api names, else one that runs in ./isergate-data, else the installed service, else a demo.`
 	c.completions(root)
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/demo"
 	"github.com/isergate/isergate/cmd/isergate/internal/owner"
 	"github.com/isergate/isergate/cmd/isergate/internal/service"
 	"github.com/isergate/isergate/gateway/api"
@@ -106,6 +107,9 @@ func hasVolumes(dir string) bool {
 
 // address returns the address of the gateway's API.
 func (c *cli) address() string {
+	if address := c.demoAddress(); address != "" {
+		return address
+	}
 	if !c.packaged() {
 		return c.api
 	}
@@ -152,6 +156,8 @@ func (c *cli) startAdvice(address string) string {
 	switch implicit := address == defaultAPI && !c.apiGiven(); {
 	case installed() && address == serviceAddress():
 		return service.Query().Advice(!unusedSample(packagedConfig), sudo)
+	case implicit && demo.APIOf(demoDir) != "":
+		return "a demo is running here: for that, run: export ISERGATE_API=" + demo.APIOf(demoDir)
 	case implicit && serviceInUse():
 		return fmt.Sprintf("the gateway in ./%s is stopped, and the command may be meant for its volumes: "+
 			"for the installed service, run it in another directory, or add --api %s", config.DefaultDataDir, owner.Quote(serviceAddress()))

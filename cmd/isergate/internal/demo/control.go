@@ -25,6 +25,16 @@ func socketOf(dir string) string { return filepath.Join(dir, dataName, "demo.soc
 
 func listen(dir string) (net.Listener, error) { return net.Listen("unix", socketOf(dir)) }
 
+// APIOf returns the value of --api for the demo that runs in dir, or "" if none does.
+func APIOf(dir string) string {
+	conn, err := net.DialTimeout("unix", socketOf(dir), time.Second)
+	if err != nil {
+		return ""
+	}
+	conn.Close()
+	return socketOfNode(filepath.Join(dir, dataName), 1)
+}
+
 // serveSteps takes one step at a time, until ctx ends or a step fails. A step finishes even if its
 // client leaves.
 func serveSteps(ctx context.Context, l net.Listener, take func(context.Context, string, io.Writer) error) error {

@@ -46,22 +46,28 @@ encryption: {key_file: %q, default: true}
 type Options struct {
 	Dir                string // absolute
 	Program, StepFlags string // shell text before and after the steps that it prints
+	Bucket             string // URL of the user's store; empty for a directory below Dir
 	Out                io.Writer
 	Note               func(format string, args ...any)
 }
 
-// site is a running demo. Only the goroutine of Run uses it.
+// site is a running demo.
 type site struct {
 	Options
-	life    context.Context // of the nodes
-	data    string          // directory of the nodes, the bucket and the key
-	port    int
-	cluster *devcluster.Cluster
-	host    *host
+	life  context.Context // of the nodes
+	data  string          // directory of the nodes, the bucket and the key
+	port  int
+	host  *host
+	store *store // nil without Options.Bucket
+	used  tally  // of the store; limitTraffic owns it while that runs
+
+	turn     sync.Mutex // held by a step or by followOperator; guards what follows
+	cluster  *devcluster.Cluster
+	loggedIn time.Time // of the host
 }
 
 // Run runs the demo until ctx ends, and deletes its data. After a failure, it keeps the data and
-// the logs until the next run.
+// the logs until the next run, but not those in the user's store.
 func Run(ctx context.Context, opt Options) error {
 	dir, err := claim(opt.Dir)
 	if err != nil {
@@ -74,8 +80,16 @@ func Run(ctx context.Context, opt Options) error {
 	}
 	defer reservation.Close()
 	s := &site{Options: opt, data: dir.data(), port: port, host: newHost()}
-	if err := s.run(ctx); ctx.Err() == nil {
-		return fmt.Errorf("the demo has stopped: %w\nits data and logs stay in %s until the next run", err, s.data)
+	if err := s.chooseStore(ctx, dir); err != nil {
+		return err
+	}
+	if err = s.run(ctx); ctx.Err() == nil {
+		err = fmt.Errorf("the demo has stopped: %w\nits data and logs stay in %s until the next run", err, s.data)
+	} else {
+		err = nil
+	}
+	if err := errors.Join(err, s.removeStore(ctx, dir)); err != nil {
+		return err
 	}
 	if err := dir.remove(); err != nil {
 		return err
@@ -84,12 +98,54 @@ func Run(ctx context.Context, opt Options) error {
 	return nil
 }
 
+// chooseStore also deals with the prefix of a demo that was killed. Only the same --bucket removes it.
+func (s *site) chooseStore(ctx context.Context, dir *directory) (err error) {
+	former := dir.recordedStore()
+	if s.Bucket != "" {
+		if s.store, err = newStore(ctx, s.Bucket); err != nil && former == nil {
+			return errors.Join(err, dir.remove())
+		} else if err != nil {
+			return err
+		}
+	}
+	switch {
+	case former == nil:
+	case s.store == nil || !s.store.adjoins(former):
+		s.Note("an earlier demo has left objects below %s: delete them with your store's tools", former)
+	default:
+		fmt.Fprintf(s.Out, "Removing what an earlier demo has left below %s...\n", former)
+		if err := former.remove(ctx); err != nil {
+			return fmt.Errorf("cannot remove %s: %w", former, err)
+		}
+	}
+	if s.store == nil {
+		return dir.recordStore("")
+	}
+	fmt.Fprint(s.Out, s.store.announcement())
+	return dir.recordStore(s.store.url())
+}
+
+func (s *site) removeStore(ctx context.Context, dir *directory) error {
+	if s.store == nil {
+		return nil
+	}
+	fmt.Fprintf(s.Out, "\nRemoving %s, after about %s...\n", s.store, s.used.traffic)
+	if err := s.store.remove(ctx); err != nil {
+		return fmt.Errorf("cannot remove %s: %w\ndelete it with your store's tools, or run the same command here again", s.store, err)
+	}
+	fmt.Fprint(s.Out, s.store.remains())
+	return dir.recordStore("")
+}
+
 func (s *site) run(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	s.life = ctx
 	var background sync.WaitGroup
 	background.Go(func() { stop(limitSpace(ctx, s.data, spaceLimit)) })
-	background.Go(func() { stop(s.host.work(ctx)) })
+	background.Go(func() { stop(s.runHost(ctx)) })
+	if s.store != nil {
+		background.Go(func() { stop(s.limitTraffic(ctx)) })
+	}
 	stop(s.serve(ctx))
 	background.Wait()
 	if s.cluster != nil {
@@ -111,7 +167,13 @@ func (s *site) serve(ctx context.Context) error {
 	return serveSteps(ctx, l, s.take)
 }
 
-func (s *site) bucket() string     { return filepath.Join(s.data, "bucket") }
+func (s *site) bucket() string {
+	if s.store != nil {
+		return s.store.url()
+	}
+	return filepath.Join(s.data, "bucket")
+}
+
 func (s *site) keyFile() string    { return filepath.Join(s.data, "master.key") }
 func (s *site) configFile() string { return filepath.Join(s.data, "isergate.yaml") }
 
@@ -121,12 +183,18 @@ func (s *site) first() *devcluster.Node { return s.cluster.Nodes[0] }
 func (s *site) setUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	settings := fmt.Appendf(nil, nodeConfig, config.RecommendedLease, s.keyFile())
+	if s.store != nil {
+		settings = append(settings, storeConfig...)
+	}
 	fmt.Fprintln(s.Out, "Starting three nodes, and filling a disk...")
 	var key [32]byte
 	rand.Read(key[:])
 	err := cmp.Or(
 		os.WriteFile(s.keyFile(), fmt.Appendf(nil, "%x\n", key), 0o600),
-		os.WriteFile(s.configFile(), fmt.Appendf(nil, nodeConfig, config.RecommendedLease, s.keyFile()), 0o600))
+		os.WriteFile(s.configFile(), settings, 0o600))
 	if err != nil {
 		return err
 	}
@@ -165,6 +233,7 @@ func (s *site) startNodes(found func(context.Context, *devcluster.Node) error) (
 
 // connect logs the host in. Attaching again changes nothing, and returns the portals and the secret.
 func (s *site) connect(ctx context.Context) error {
+	s.loggedIn = time.Now()
 	return await(ctx, func() error {
 		a, err := s.first().API.AttachVolume(ctx, volume, hostName, api.AttachVolume{})
 		if err != nil {
@@ -204,14 +273,18 @@ func (s *site) explain(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	home := "a directory that stands in for S3"
+	if s.store != nil {
+		home = "your bucket"
+	}
 	fmt.Fprintf(s.Out, `
-Three nodes replicate the disk %s, and upload it, encrypted, to a directory that stands in for S3.
+Three nodes replicate the disk %s, and upload it, encrypted, to %s.
 The host %s keeps writing to it over iSER, and checks every read.
 
 Dashboard: %s
 
 Take these steps in another terminal, in this directory:
-`, volume, hostName, link.URL)
+`, volume, home, hostName, link.URL)
 	for i, step := range steps {
 		fmt.Fprintf(s.Out, "\n  %d. %s\n     %s demo %s%s\n", i+1, step.purpose, s.Program, step.name, s.StepFlags)
 	}
@@ -219,8 +292,13 @@ Take these steps in another terminal, in this directory:
 For other commands, such as "status", or "dashboard" for a new link, first run:
   export ISERGATE_API=%s
 
+Then, to attach a disk of your own with qemu-img, which needs no root:
+  %[2]s host add laptop iqn.2026-11.com.example:laptop
+  %[2]s volume create mine --size 64MiB --host laptop
+  eval "$(%[2]s host connect laptop --for qemu)"
+
 Ctrl-C stops the demo and deletes its data.
-`, owner.Quote(s.first().Socket()))
+`, owner.Quote(s.first().Socket()), s.Program)
 	return nil
 }
 

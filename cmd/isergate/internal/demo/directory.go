@@ -17,7 +17,7 @@ import (
 
 // The demo creates and deletes only these entries of its directory.
 const (
-	lockName = "isergate-demo.lock" // also marks the directory as a demo's
+	lockName = "isergate-demo.lock" // also marks the directory as a demo's, and names its store
 	dataName = "site"
 )
 
@@ -79,6 +79,23 @@ func (d *directory) reset() error {
 }
 
 func (d *directory) data() string { return filepath.Join(d.path, dataName) }
+
+// recordedStore returns the store of a former demo that has not removed it, or nil.
+func (d *directory) recordedStore() *store {
+	url, _ := os.ReadFile(d.lock.Name()) // it is open already
+	return leftBehind(string(url))
+}
+
+// recordStore must precede the first upload. An empty URL clears the record.
+func (d *directory) recordStore(url string) error {
+	if err := d.lock.Truncate(0); err != nil {
+		return err
+	}
+	if _, err := d.lock.WriteAt([]byte(url), 0); err != nil {
+		return err
+	}
+	return d.lock.Sync()
+}
 
 func (d *directory) release() { d.lock.Close() }
 

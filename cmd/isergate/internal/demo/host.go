@@ -8,6 +8,7 @@ import (
 	"math"
 	mathrand "math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -33,6 +34,9 @@ type host struct {
 	want []byte
 	disk disk // nil while logged out
 	busy bool // the load runs
+
+	lastWrite int                   // offset of the load's latest write, which a failure may have cut off
+	failure   atomic.Pointer[error] // of the load, until resume
 }
 
 func newHost() *host { return &host{want: make([]byte, diskMiB*mib)} }
@@ -57,6 +61,34 @@ func (h *host) work(ctx context.Context) error {
 	}
 }
 
+// failed returns why the load has stopped, or nil. It does not wait for the command in flight.
+func (h *host) failed() error {
+	if err := h.failure.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// resume restarts the load on a disk that was taken away. It accepts any content of a reverted one.
+func (h *host) resume(ctx context.Context, reverted bool) (err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if reverted {
+		for at := 0; at < len(h.want) && err == nil; at += mib {
+			err = h.disk.Read(ctx, uint64(at)/sector, h.want[at:at+mib])
+		}
+	} else {
+		err = h.write(ctx, h.lastWrite, h.want[h.lastWrite:][:block])
+	}
+	if err == nil {
+		err = h.check(ctx, 0, len(h.want))
+	}
+	if h.busy = err == nil; h.busy {
+		h.failure.Store(nil)
+	}
+	return err
+}
+
 // commit writes a random block and checks three, unless the load is stopped.
 func (h *host) commit(ctx context.Context) error {
 	h.mu.Lock()
@@ -65,10 +97,13 @@ func (h *host) commit(ctx context.Context) error {
 		return nil
 	}
 	anywhere := func() int { return mathrand.IntN(len(h.want)/block) * block }
-	at := anywhere()
-	err := h.write(ctx, at, h.want[at:at+block])
+	h.lastWrite = anywhere()
+	err := h.write(ctx, h.lastWrite, h.want[h.lastWrite:][:block])
 	for i := 0; i < 3 && err == nil; i++ {
 		err = h.check(ctx, anywhere(), block)
+	}
+	if err != nil {
+		h.failure.Store(&err)
 	}
 	return err
 }
@@ -105,7 +140,7 @@ func (h *host) write(ctx context.Context, offset int, p []byte) error {
 	}
 	for at := 0; at < len(p); at += mib {
 		if err := h.disk.Write(ctx, uint64(offset+at)/sector, p[at:min(at+mib, len(p))], false); err != nil {
-			return fmt.Errorf("the host cannot write to its disk, which must stay attached: %w", err)
+			return fmt.Errorf("the host cannot write to its disk: %w", err)
 		}
 	}
 	return nil
@@ -123,7 +158,7 @@ func (h *host) countWrong(ctx context.Context, offset, length int) (wrong int, e
 	got := make([]byte, min(length, mib))
 	for at := offset; at < offset+length; at += len(got) {
 		if err := h.disk.Read(ctx, uint64(at)/sector, got); err != nil {
-			return wrong, fmt.Errorf("the host cannot read its disk, which must stay attached: %w", err)
+			return wrong, fmt.Errorf("the host cannot read its disk: %w", err)
 		}
 		for b := 0; b < len(got); b += block {
 			if !bytes.Equal(got[b:][:block], h.want[at+b:][:block]) {

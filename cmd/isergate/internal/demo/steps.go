@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -51,7 +50,17 @@ func (s *site) take(ctx context.Context, name string, w io.Writer) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepLimit)
 	defer cancel()
+	s.turn.Lock()
+	defer s.turn.Unlock()
 	if err := s.checkUntouched(ctx); err != nil {
+		return refusal{err}
+	}
+	if err := s.followOperator(ctx); errors.Is(err, errDetached) {
+		return refusal{err}
+	} else if err != nil {
+		return err
+	}
+	if err := s.host.failed(); err != nil { // runHost judges it
 		return refusal{err}
 	}
 	if slices.ContainsFunc(s.cluster.Nodes, func(n *devcluster.Node) bool { return n.Serving(ctx) != nil }) {
@@ -238,8 +247,7 @@ func (s *site) rebuild(ctx context.Context, w io.Writer) error {
 
 // fetchSettings gives new nodes what "config set" had set, from the bucket, as "isergate init" does.
 func (s *site) fetchSettings(ctx context.Context) error {
-	bucket := url.URL{Scheme: "file", Path: s.bucket()}
-	setup, err := gateway.ReadSiteSetup(ctx, bucket.String(), config.Encryption{KeyFile: s.keyFile()}, "")
+	setup, err := gateway.ReadSiteSetup(ctx, s.bucket(), config.Encryption{KeyFile: s.keyFile()}, "")
 	if err != nil {
 		return err
 	}

@@ -18,6 +18,8 @@ type demoUser struct {
 	t   *testing.T
 	dir string
 	who *syscall.Credential
+	env []string
+	out string // file with the output of the latest demo
 }
 
 func newDemoUser(t *testing.T) *demoUser {
@@ -45,6 +47,7 @@ func (u *demoUser) shell(line string) *exec.Cmd {
 	cmd := exec.CommandContext(u.t.Context(), "/bin/sh", "-c", line)
 	cmd.Dir, cmd.SysProcAttr = u.dir, &syscall.SysProcAttr{Credential: u.who, Setpgid: true}
 	cmd.Env = []string{"PATH=/nonexistent", "ISERGATE_API=unix:" + u.dir + "/production.sock", "ISERGATE_TOKEN=production"}
+	cmd.Env = append(cmd.Env, u.env...)
 	return cmd
 }
 
@@ -67,6 +70,7 @@ func (u *demoUser) start(arguments string) (string, func(syscall.Signal) int) {
 		t.Fatal(err)
 	}
 	defer out.Close()
+	u.out = out.Name()
 	cmd := u.shell("exec " + binary + " " + arguments)
 	cmd.Stdout, cmd.Stderr = out, out
 	if err := cmd.Start(); err != nil {
