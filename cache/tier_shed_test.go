@@ -11,6 +11,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
@@ -27,6 +28,7 @@ type pairRig struct {
 	owner, replica *poolRig
 	log            *ownersFollower
 	rate           int64 // of the host's writes
+	spared         int64 // bytes at the start that overwrite leaves alone
 	outage         bool  // no upload succeeds
 }
 
@@ -125,7 +127,7 @@ func (p *pairRig) overwrite(rate, n, size int64) (owner, replica float64) {
 	step := max(size, p.owner.e.opt.SegmentBytes/4)
 	for range n / step {
 		for range step / size {
-			p.write(p.owner.rng.Int64N(p.size()/size)*size, size)
+			p.write(p.spared+p.owner.rng.Int64N((p.size()-p.spared)/size)*size, size)
 		}
 		p.upload(step)
 	}
@@ -242,23 +244,32 @@ func TestReplicaWithASlowDiskDropsData(t *testing.T) {
 func TestBusyReplicaKeepsTheWorkingSet(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	withPair(t, 1<<20, 20, 90, func(t *testing.T, p *pairRig) {
-		readSet := func(r *poolRig, hotTimes int) {
-			for _, line := range rand.New(rand.NewPCG(3, 3)).Perm(40) {
-				for range 1 + line%2*(hotTimes-1) { // half of the lines are only recent
-					r.read(int64(1+line)*7<<16, 64<<10)
-				}
-			}
+		var hot, recent []uint32
+		for n := range uint32(16) {
+			hot, recent = append(hot, 2*n), append(recent, 2*n+1)
 		}
-		readSet(p.owner, 2)
-		time.Sleep(time.Minute)
-		succeed(t, p.owner.v.SaveWorkingSet(t.Context()))
-		_, err := p.replica.v.WarmWorkingSet(t.Context(), p.owner.v.WorkingSetRevision())
+		list := workingset.List{Hot: workingset.RunsOf(hot), Recent: recent}
+		store := volumelog.WorkingSetStore{Bucket: p.owner.w.bucket, Volume: p.owner.v.ID(), Keys: p.owner.v.home.Keys}
+		revision, err := store.Store(t.Context(), list.Encode())
 		succeed(t, err)
-		if p.overwrite(busyRate, p.size()*3/2, 64<<10); p.resident() == p.size() {
+		_, err = p.replica.v.WarmWorkingSet(t.Context(), revision)
+		succeed(t, err)
+		p.spared = 32 << 16
+		for range 2 { // the second round takes the set out of its lines, and so loses its rank
+			for off := int64(0); off < p.spared; off += 64 << 10 {
+				p.write(off, 64<<10)
+				p.overwrite(busyRate, 256<<10, 64<<10)
+			}
+			p.overwrite(busyRate, p.size()*3/2, 64<<10)
+		}
+		if p.resident() == p.size() {
 			t.Fatalf("%d of %d bytes are still resident", p.resident(), p.size())
 		}
 		downloaded := p.failOver()
-		if readSet(p.replica, 1); downloaded.Load() > 0 {
+		for _, line := range append(hot, recent...) {
+			p.replica.read(int64(line)<<16, 64<<10)
+		}
+		if downloaded.Load() > 0 {
 			t.Errorf("%d bytes of the working set were downloaded", downloaded.Load())
 		}
 	})
