@@ -518,6 +518,7 @@ func (c *diskCampaign) round(f diskFault) {
 	if !progress(40+c.rng.Int64N(100), labtest.Limit) {
 		t.Fatalf("no progress before the fault: %v\n%s", errs, c.m.gateway.Output())
 	}
+	checkDiskThread(t, c.m.metrics())
 	if f.away {
 		c.m.Run("mv /bucket /bucket.away")
 		progress(100, 20*time.Second)
@@ -720,7 +721,7 @@ func TestDiskFaults(t *testing.T) {
 	tallies := map[string]*diskTally{}
 	for range rounds {
 		t.Run("guest", func(t *testing.T) {
-			c := &diskCampaign{t: t, rng: rng, d: newMachineDisk(t), tally: &diskTally{seen: map[string]int{}}}
+			c := &diskCampaign{t: t, rng: rng, d: newMachineDisk(t, "ext4"), tally: &diskTally{seen: map[string]int{}}}
 			c.boot()
 			if err := c.tryStart(); err != nil {
 				t.Fatal(err)

@@ -200,8 +200,18 @@ func runNemesis(t *testing.T, rounds int, lastNodeFlags ...string) {
 	rounds, rng := crashRounds(t, testtier.Soak.Pick(rounds, 60))
 	home := t.TempDir() + "/bucket"
 	w := newNetwork(t)
-	n := &nemesis{nodes: startNodes(t, "file://"+home, machines-1, w, ownDisk), w: w, rng: rng, bucket: home, brief: rounds <= 2}
-	n.join(n.add("file://"+home, w, ownDisk, func(g *gatewayProcess) { g.args = append(g.args, lastNodeFlags...) }))
+	kinds := []string{"ext4"}
+	if testtier.Long.On() || testtier.Soak.On() {
+		kinds = append(kinds, "xfs", "btrfs")
+	}
+	next := rng.IntN(len(kinds))
+	nextDisk := func(g *gatewayProcess) {
+		next++
+		t.Log("the next node has", kinds[next%len(kinds)])
+		ownDiskWith(g, kinds[next%len(kinds)])
+	}
+	n := &nemesis{nodes: startNodes(t, "file://"+home, machines-1, w, nextDisk), w: w, rng: rng, bucket: home, brief: rounds <= 2}
+	n.join(n.add("file://"+home, w, nextDisk, func(g *gatewayProcess) { g.args = append(g.args, lastNodeFlags...) }))
 	n.create()
 	ctx, cancel := context.WithCancel(t.Context())
 	var watching sync.WaitGroup
@@ -251,6 +261,10 @@ func runNemesis(t *testing.T, rounds int, lastNodeFlags ...string) {
 			}
 			return serving == 1
 		})
+		for _, g := range n.servers() {
+			_, metrics := g.callAPI("GET", "/metrics", "")
+			checkDiskThread(t, metrics)
+		}
 		acked, pause = acked+l.Acknowledged, max(pause, l.pause)
 		done[kind]++
 	}

@@ -198,7 +198,7 @@ type oursCut struct {
 
 func (o *oursCut) start(t *testing.T) {
 	first := o.machine == nil
-	o.machine = powerOn(t, o.disk)
+	o.machine = powerOn(t, o.disk, "ext4")
 	o.guest = o.machine.Guest
 	if first {
 		o.machine.isergate(t, "volume create crash --size 16MiB --ack local --flush local --target "+crashTarget)

@@ -58,9 +58,9 @@ func (m *machine) spans(t *testing.T, files string) (spans []span) {
 }
 
 // newMachineDisk is a disk with the program and its configuration on a file system.
-func newMachineDisk(t *testing.T) *disk {
+func newMachineDisk(t *testing.T, fileSystem string) *disk {
 	t.Helper()
-	need(t, "mke2fs")
+	need(t, "mkfs."+fileSystem)
 	dir, err := os.MkdirTemp("", "isergate-disk-") // short: a socket's path is limited
 	if err != nil {
 		t.Fatal(err)
@@ -74,16 +74,30 @@ func newMachineDisk(t *testing.T) *disk {
 	if err := os.WriteFile(filepath.Join(stage, "config.yaml"), []byte(powerCutConfig), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	must(t, "mke2fs", "-q", "-F", "-t", "ext4", "-m", "0", "-E", "root_owner=0:0", "-d", stage, image, "2G")
+	switch fileSystem {
+	case "ext4":
+		must(t, "mkfs.ext4", "-q", "-F", "-m", "0", "-E", "root_owner=0:0", "-d", stage, image, "2G")
+	case "xfs":
+		prototype := filepath.Join(dir, "prototype") // see mkfs.xfs(8)
+		files := fmt.Sprintf("/dev/null\n0 0\nd--755 0 0\nisergate ---755 0 0 %[1]s/isergate\nconfig.yaml ---600 0 0 %[1]s/config.yaml\n$\n", stage)
+		if err := os.WriteFile(prototype, []byte(files), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		must(t, "truncate", "-s", "2G", image)
+		must(t, "mkfs.xfs", "-q", "-p", prototype, image)
+	case "btrfs":
+		must(t, "truncate", "-s", "2G", image)
+		must(t, "mkfs.btrfs", "-q", "--rootdir", stage, image)
+	}
 	return newDisk(t, image)
 }
 
 // powerOn boots a machine and waits until the program serves.
-func powerOn(t *testing.T, d *disk) *machine {
+func powerOn(t *testing.T, d *disk, fileSystem string) *machine {
 	t.Helper()
 	m := &machine{Guest: bootGuest(t, lab.Options{Forward: []int{3260}, Disk: d.uri()})}
 	m.portal = m.Forwarded(3260)
-	m.Run("mkdir -p /disk && mount -t ext4 /dev/vdb /disk")
+	m.Run("mkdir -p /disk && mount -t " + fileSystem + " /dev/vdb /disk")
 	m.serve(t, "exec /disk/isergate serve --config /disk/config.yaml --data-dir /disk/data --bucket file:///disk/bucket --portal 0.0.0.0:3260 --open")
 	m.isergate(t, "status --wait 5m")
 	return m
@@ -100,6 +114,21 @@ func (m *machine) isergate(t *testing.T, args string) {
 	t.Helper()
 	if out, err := m.Try("ISERGATE_API=unix:/disk/data/api.sock /disk/isergate " + args); err != nil {
 		t.Fatalf("isergate %s: %v\n%s\nthe gateway's log:\n%s", args, err, out, m.gateway.Output())
+	}
+}
+
+// metrics returns the gateway's metrics. The guest has no curl.
+func (m *machine) metrics() string {
+	return m.Run(`perl -MIO::Socket::UNIX -e '$s = IO::Socket::UNIX->new("/disk/data/api.sock") or die $!;
+print $s "GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n"; print grep /^isergate_journal_/, <$s>'`)
+}
+
+// checkDiskThread fails unless a gateway's metrics say that its disk thread made all writes of the journal.
+func checkDiskThread(t *testing.T, metrics string) {
+	t.Helper()
+	const name = "isergate_journal_inline_writes_total"
+	if line := regexp.MustCompile("(?m)^" + name + " .*").FindString(metrics); line != name+" 0" {
+		t.Errorf("the journal did not use only its disk thread: %q", line)
 	}
 }
 
@@ -126,8 +155,20 @@ func TestPowerCut(t *testing.T) {
 		t.Skip("a guest takes long")
 	}
 	t.Parallel()
+	runPowerCuts(t, "ext4")
+}
+
+func TestPowerCutOnOtherFileSystems(t *testing.T) {
+	testtier.Soak.Only(t)
+	t.Parallel()
+	for _, fileSystem := range []string{"xfs", "btrfs"} {
+		t.Run(fileSystem, func(t *testing.T) { runPowerCuts(t, fileSystem) })
+	}
+}
+
+func runPowerCuts(t *testing.T, fileSystem string) {
 	rounds, rng := crashRounds(t, testtier.Soak.Pick(1, 10))
-	d := newMachineDisk(t)
+	d := newMachineDisk(t, fileSystem)
 
 	type volume struct {
 		level, target string
@@ -137,7 +178,7 @@ func TestPowerCut(t *testing.T) {
 	for _, level := range []string{"local", "object"} {
 		volumes = append(volumes, &volume{level, crashTarget + "." + level, newHistory(t, rng)})
 	}
-	m := powerOn(t, d)
+	m := powerOn(t, d, fileSystem)
 	for _, v := range volumes {
 		m.isergate(t, fmt.Sprintf("volume create %s --size 16MiB --ack %s --flush %s --target %s", v.level, v.level, v.level, v.target))
 	}
@@ -170,7 +211,12 @@ func TestPowerCut(t *testing.T) {
 		}
 		select {
 		case <-enough:
-			<-d.arm(1+rng.IntN(40), tornIn(rng, m.spans(t, "/disk/data/journal/*")))
+			checkDiskThread(t, m.metrics())
+			var journal []span
+			if fileSystem != "btrfs" { // whose files do not tell their places on the device
+				journal = m.spans(t, "/disk/data/journal/*")
+			}
+			<-d.arm(1+rng.IntN(40), tornIn(rng, journal))
 		case <-time.After(labtest.Limit):
 			t.Errorf("%d operations in %v", acked.Load(), labtest.Limit)
 		}
@@ -185,7 +231,7 @@ func TestPowerCut(t *testing.T) {
 		if err != nil || t.Failed() {
 			t.Fatalf("the disk: %v", err)
 		}
-		m = powerOn(t, d)
+		m = powerOn(t, d, fileSystem)
 		for _, v := range volumes {
 			if err := v.history.Crash(); err != nil {
 				t.Fatal(err)
@@ -210,5 +256,5 @@ func TestPowerCut(t *testing.T) {
 		checked += uint64(acked.Load())
 		t.Logf("power cut after %d acknowledgements: %d writes to the disk, %d flushes, %d writes not flushed", acked.Load(), writes, flushes, unsynced)
 	}
-	t.Logf("campaign: %d power cuts: %d acknowledged operations checked, 0 lost; %d blocks of unanswered writes survived", rounds, checked, maybe)
+	t.Logf("campaign: %d power cuts on %s: %d acknowledged operations checked, 0 lost; %d blocks of unanswered writes survived", rounds, fileSystem, checked, maybe)
 }
