@@ -17,6 +17,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/isergate/isergate/iser/initiator"
+	"github.com/isergate/isergate/iser/iscsi/pdu"
 )
 
 // Registers are logical blocks that several initiators read, write, and compare and write at the same time. None of them repeats a write: what one did whose answer is missing is unknown. Whether there is an
@@ -204,11 +205,7 @@ func (r *registers) settle(ctx context.Context) {
 		defer m.Close()
 		for _, g := range r.servers() {
 			if byAnyNode(client) {
-				single, err := r.by(ctx, client, g)
-				if err != nil {
-					r.t.Fatal(err)
-				}
-				single.s.Kill()
+				r.replaceSession(ctx, client, g)
 			}
 		}
 		if client < registerClients-1 {
@@ -269,6 +266,22 @@ func (r *registers) by(ctx context.Context, i int, g *gatewayProcess) (once, err
 		Portal: g.portal, InitiatorName: fmt.Sprintf("iqn.2026-11.io.isergate:register-%d", i), TargetName: crashTarget, ISID: [6]byte{0x80, 0, 0, 2, 0, byte(i)}, PingInterval: 2 * time.Second,
 	})
 	return once{s, r.lun}, err
+}
+
+// replaceSession logs in to one node. A node that was cut off refuses that until it has a quorum again.
+func (r *registers) replaceSession(ctx context.Context, i int, g *gatewayProcess) {
+	r.t.Helper()
+	var single once
+	var err error
+	poll(time.Minute, func() bool {
+		single, err = r.by(ctx, i, g)
+		refused, ok := errors.AsType[*initiator.LoginError](err)
+		return !ok || refused.Status != pdu.LoginServiceUnavailable
+	})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	single.s.Kill()
 }
 
 // dial opens the volume as one of the initiators: each is the same initiator port every time.
