@@ -132,15 +132,27 @@ func (b *counted) Head(ctx context.Context, key string) (objectstore.Info, error
 
 func (b *counted) List(ctx context.Context, prefix, after string, limit int) ([]objectstore.Info, error) {
 	page, err := b.Bucket.List(b.tag(ctx), prefix, after, limit)
+	b.note(ctx, prefix, listed(page, len(prefix)+len(after), err))
+	return page, err
+}
+
+// ListPage passes objectstore.ListPage on.
+func (b *counted) ListPage(ctx context.Context, prefix, token string) ([]objectstore.Info, string, error) {
+	page, next, err := objectstore.ListPage(b.tag(ctx), b.Bucket, prefix, token)
+	b.note(ctx, prefix, listed(page, len(prefix)+len(token), err))
+	return page, next, err
+}
+
+// listed counts a listing, whose reply repeats some bytes of the request.
+func listed(page []objectstore.Info, repeated int, err error) Counts {
 	c := Counts{List: 1}
 	if err == nil {
-		c.ListedBytes = int64(listPageBytes + len(prefix) + len(after))
+		c.ListedBytes = int64(listPageBytes + repeated)
 	}
 	for _, o := range page {
 		c.ListedBytes += int64(listEntryBytes + len(o.Key))
 	}
-	b.note(ctx, prefix, c)
-	return page, err
+	return c
 }
 
 func (b *counted) Delete(ctx context.Context, keys ...string) error {

@@ -53,6 +53,11 @@ func (b outlasting) List(ctx context.Context, prefix, after string, limit int) (
 	return b.of(ctx).List(ctx, prefix, after, limit)
 }
 
+// ListPage passes objectstore.ListPage on. objectstore.Walk retries it.
+func (b outlasting) ListPage(ctx context.Context, prefix, token string) ([]objectstore.Info, string, error) {
+	return objectstore.ListPage(ctx, b.Bucket, prefix, token)
+}
+
 func (b outlasting) Delete(ctx context.Context, keys ...string) error {
 	return b.of(ctx).Delete(ctx, keys...)
 }

@@ -83,7 +83,6 @@ func SurveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.L
 	ctx, clock := siteclock.OfStore(ctx)
 	p := &lockPass{bucket: b, locker: locker, settings: r, LockSurvey: LockSurvey{clock: clock}}
 	began := time.Now()
-	retrying := objectstore.WithRetry(b, objectstore.RetryOptions{})
 	p.probed = make(chan func() error, 1)
 	p.probed <- sync.OnceValue(func() error {
 		return objectstore.Retry(ctx, objectstore.StandardRetries(), func() error {
@@ -91,15 +90,11 @@ func SurveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.L
 			return objectstore.ProbeLocks(ctx, b, objectstore.Lock{Mode: r.LockMode, Until: periodOf(r).extended(clock.Now())})
 		})
 	})
-	for after := ""; ; {
-		page, err := retrying.List(ctx, "", after, objectstore.MaxListPage)
-		if err != nil {
-			return LockSurvey{}, err
-		}
+	err := objectstore.Walk(ctx, b, "", objectstore.RetryOptions{}, func(page []objectstore.Info) error {
 		visits, ctx := errgroup.WithContext(ctx)
 		visits.SetLimit(parallelLocks)
 		for _, o := range page {
-			switch after = o.Key; {
+			switch {
 			case strings.HasPrefix(o.Key, "probe/"), strings.HasPrefix(o.Key, reserve.Prefix):
 			case extend:
 				visits.Go(func() error { return p.visit(ctx, o.Key) })
@@ -107,11 +102,10 @@ func SurveyLocks(ctx context.Context, b objectstore.Bucket, locker objectstore.L
 				p.note(o.Modified.Add(time.Duration(periodOf(r))), false, nil)
 			}
 		}
-		if err := visits.Wait(); err != nil || len(page) < objectstore.MaxListPage {
-			p.began = clock.Now().Add(-time.Since(began)).UTC()
-			return p.LockSurvey, err
-		}
-	}
+		return visits.Wait()
+	})
+	p.began = clock.Now().Add(-time.Since(began)).UTC()
+	return p.LockSurvey, err
 }
 
 // probe runs before the first extension. Its callers wait on a channel, which simulated time allows.

@@ -33,7 +33,7 @@ func Measure(ctx context.Context, b objectstore.Bucket, extend bool, volumeOf fu
 	m := Measurement{Bytes: map[string]int64{}}
 	settings, known := readSettings(ctx, b)
 	period, locks := periodOf(settings), map[string]api.LockRequests{}
-	err := eachObject(ctx, b, func(o objectstore.Info) {
+	count := func(o objectstore.Info) {
 		id := volumeOf(o.Key)
 		m.Bytes[id] += o.Size
 		m.Entries++
@@ -46,6 +46,12 @@ func Measure(ctx context.Context, b objectstore.Bucket, extend bool, volumeOf fu
 			n.Extended += period.monthlyExtensions(clock.Now().Sub(o.Modified))
 		}
 		locks[id] = n
+	}
+	err := objectstore.Walk(ctx, b, "", objectstore.StandardRetries(), func(page []objectstore.Info) error {
+		for _, o := range page {
+			count(o)
+		}
+		return nil
 	})
 	if err != nil {
 		return Measurement{Entries: m.Entries}, err
@@ -71,22 +77,6 @@ func readSettings(ctx context.Context, b objectstore.Bucket) (objectstore.Retent
 	defer cancel()
 	r, err := locker.Retention(ctx)
 	return r, err == nil && !slices.Contains(r.Unreadable, "versioning")
-}
-
-func eachObject(ctx context.Context, b objectstore.Bucket, visit func(objectstore.Info)) error {
-	retrying := objectstore.WithRetry(b, objectstore.StandardRetries())
-	for after := ""; ; {
-		paging, cancel := context.WithTimeout(ctx, pageTimeout)
-		page, err := retrying.List(paging, "", after, objectstore.MaxListPage)
-		cancel()
-		for _, o := range page {
-			visit(o)
-			after = o.Key
-		}
-		if err != nil || len(page) < objectstore.MaxListPage {
-			return err
-		}
-	}
 }
 
 // addVersions sets Retention.Bytes, unless the listing fails. The estimate then says so.
