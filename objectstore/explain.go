@@ -41,6 +41,8 @@ func (l Location) symptom(err error) string {
 	switch {
 	case errors.Is(err, errNoCredentials):
 		return "needs credentials, and none were found"
+	case errors.Is(err, ErrNoConditionalPut):
+		return "has no conditional writes"
 	case errors.Is(err, ErrNoBucket) && l.Scheme == "file":
 		return "is missing or empty"
 	case errors.Is(err, ErrNoBucket) && l.Endpoint == "":

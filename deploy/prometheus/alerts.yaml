@@ -280,7 +280,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: A bucket deletes or archives live data in {{ $labels.job }}
+          summary: A bucket deletes or archives live data, or cannot fence, in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       # One alert for each fault. The second line covers releases without isergate_impairments.

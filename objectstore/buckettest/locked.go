@@ -52,7 +52,7 @@ func (b *Locked) Requests() (reads, extensions int64) {
 	return b.reads, b.extensions
 }
 
-// FirstEnd returns the object whose lock ends first, outside reserve/.
+// FirstEnd returns the object whose lock ends first, outside reserve/ and probe/.
 func (b *Locked) FirstEnd() (key string, until time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -62,7 +62,9 @@ func (b *Locked) FirstEnd() (key string, until time.Time) {
 			return key, until
 		}
 		for _, o := range page {
-			if l := b.lockOfLocked(o); !strings.HasPrefix(o.Key, "reserve/") && (key == "" || l.Until.Before(until)) {
+			needed := !strings.HasPrefix(o.Key, "reserve/") && !strings.HasPrefix(o.Key, "probe/")
+			l := b.lockOfLocked(o)
+			if endsFirst := key == "" || l.Until.Before(until); needed && endsFirst {
 				key, until = o.Key, l.Until
 			}
 			after = o.Key

@@ -38,6 +38,7 @@ type Writer struct {
 	sent       map[uint64]*sentObject // from next on
 	encoding   Encoding
 	frozen     map[uint64]frozenObject // from next on
+	unrivalled time.Time               // no takeover was complete at this time; see checkAfterSilence
 }
 
 // frozenObject holds the choices that must stay the same when an object is built again.
@@ -51,7 +52,8 @@ type frozenObject struct {
 type sentObject struct {
 	first, last uint64 // LSN
 	time        time.Time
-	crc         uint32 // of the header, and so of the object
+	crc         uint32    // of the header, and so of the object
+	began       time.Time // of its first put
 	stored      bool
 }
 
@@ -60,6 +62,7 @@ func newWriter(b objectstore.Bucket, id uuid.UUID, open *Header, keys *Keys) *Wr
 		b: b, id: id, epoch: open.Epoch, generation: open.Generation, writer: open.Writer, attributes: open.Attributes,
 		next: 1, lsn: open.LastLSN, time: open.Time, sent: make(map[uint64]*sentObject),
 		records: open.Records, keys: keys, encoding: Encoding{Format: max(open.Format, Format2)}, frozen: map[uint64]frozenObject{},
+		unrivalled: time.Now(),
 	}
 }
 
@@ -187,6 +190,9 @@ func (w *Writer) Put(ctx context.Context, seq uint64, object []byte) error {
 	if err != nil {
 		return err
 	}
+	if err := w.checkAfterSilence(ctx); err != nil {
+		return err
+	}
 	key := LogKey(w.id, Position{Epoch: w.epoch, Seq: seq})
 	err = putOnce(ctx, w.b, key, object)
 	switch {
@@ -215,7 +221,7 @@ func (w *Writer) register(seq uint64, object []byte) (crc uint32, err error) {
 		h.Generation != w.generation || seq == 0 || (h.KeyID != 0) != w.keys.Encrypted() || int64(len(object)) != h.ObjectBytes() {
 		return 0, invalidf("object %d is not a data object of this writer", seq)
 	}
-	s := &sentObject{first: h.FirstLSN, last: h.LastLSN, time: h.Time, crc: le.Uint32(head[16:])}
+	s := &sentObject{first: h.FirstLSN, last: h.LastLSN, time: h.Time, crc: le.Uint32(head[16:]), began: time.Now()}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.final != nil {
@@ -261,6 +267,7 @@ func (w *Writer) confirm(seq uint64, crc uint32) {
 	}
 	for s := w.sent[w.next]; s != nil && s.stored; s = w.sent[w.next] {
 		w.lsn, w.time = s.last, s.time
+		w.noteUnrivalledLocked(s.began)
 		delete(w.sent, w.next)
 		delete(w.frozen, w.next)
 		w.next++

@@ -12,12 +12,13 @@ import (
 const checkBytes = 16 << 10
 
 // Failing returns the attached buckets whose requests fail, and for each whether uploads do. A full
-// store and refused deletions are left out, because they are the same for every node.
+// store, refused deletions and lost conditional writes are left out, because they are the same for
+// every node.
 func (b *Set) Failing() (uploads map[string]bool) {
 	for url, a := range b.all() {
 		a.health.mu.Lock()
 		for op, t := range a.health.by {
-			if op == objectstore.OpDelete || t.full() {
+			if op == objectstore.OpDelete || t.full() || errors.Is(t.err, ErrConditionsLost) {
 				continue
 			}
 			if uploads == nil {

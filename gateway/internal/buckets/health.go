@@ -247,6 +247,7 @@ func (b *Set) AnnounceOutages(now time.Time) {
 	for url, a := range b.all() {
 		o, t := &a.outage, a.health.reported()
 		switch {
+		case t != nil && errors.Is(t.err, ErrConditionsLost): // the store answers, and bucket_unsafe is announced
 		case t != nil && (!o.announced || o.full != t.full() && now.Sub(o.at) >= outageAgain) && now.Sub(t.since) >= outageAfter && b.used(url):
 			*o = outage{announced: true, full: t.full(), since: t.since, at: now}
 			names, id := b.volumesOf(url)

@@ -46,9 +46,10 @@ type Set struct {
 
 	outages sync.Mutex // guards the outage of every attachment
 
-	mu       sync.Mutex // guards attached and failed
-	attached map[string]*attachment
-	failed   map[string]*trouble // why the last attempt to attach failed
+	mu         sync.Mutex             // guards the rest
+	conditions map[string]*conditions // of mirrors too
+	attached   map[string]*attachment
+	failed     map[string]*trouble // why the last attempt to attach failed
 }
 
 // attachment is one bucket. Its fields but ready, health and outage may be read once ready is closed.
@@ -59,7 +60,7 @@ type attachment struct {
 	seen         objectstore.Bucket // the same without limit
 	limited      objectstore.Bucket // bucket without Tap
 	reserve      *reserve.Keeper
-	conditional  string // what the store does with conditional writes
+	conditional  string // what the store did with conditional writes when it was attached
 	singleWriter bool   // it is used without them
 	health       bucketHealth
 	outage       outage
@@ -95,12 +96,14 @@ func New(c config.Bucket, dataDir string, store func() catalog.Store, metrics *o
 	return &Set{
 		config: c, Main: location.String(), Meter: meter.New(false), metrics: metrics, catalog: store, events: events, log: log, openURL: open,
 		dataDirs: spellings(dataDir), created: time.Now(), attached: map[string]*attachment{}, failed: map[string]*trouble{},
+		conditions: map[string]*conditions{},
 	}, nil
 }
 
-// Open returns the bucket of a URL, examined and wrapped. A store that does not keep two
-// writers apart is refused, unless the operator declared a single writer for it. A store that was
-// examined before and does not answer now is taken as it was: an outage must not keep the node from serving.
+// Open returns the bucket of a URL, examined and wrapped. A store that does not keep two writers
+// apart needs a declared single writer. Without one, a new store is refused, and one that the site
+// has relied on takes no puts. A store that was examined before and does not answer now is taken as
+// it was: an outage must not keep the node from serving.
 func (b *Set) Open(ctx context.Context, url string) (objectstore.Bucket, error) {
 	location, err := objectstore.ParseURL(url)
 	if err != nil {
@@ -149,22 +152,31 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 	if err != nil {
 		return errors.Join(err, raw.Close())
 	}
-	if conditional != objectstore.ConditionalHonoured.String() {
-		if !b.config.SingleWriter || !sameBucket(url, b.Main) {
-			_ = raw.Close()
-			return fmt.Errorf("%w (its answer to a conditional write: %s): use a store that honours If-None-Match, or set bucket.single_writer: true in the configuration if no other gateway can ever write to it", objectstore.ErrNoConditionalPut, conditional)
-		}
+	honoured := conditional == objectstore.ConditionalHonoured.String()
+	if !honoured {
+		a.health.forget(objectstore.OpPut, objectstore.ErrUnsupported) // the probe's conditional put
+	}
+	if !honoured && !b.SingleWriter(url) && !b.reliedOn(url) {
+		_ = raw.Close()
+		return fmt.Errorf("%w (its answer to a conditional write: %s): use a store that honours If-None-Match, or set bucket.single_writer: true in the configuration if no other gateway can ever write to it", objectstore.ErrNoConditionalPut, conditional)
+	}
+	if !honoured && b.SingleWriter(url) {
 		_ = raw.Close()
 		options.SingleWriter = true
 		if raw, err = b.openMetered(ctx, url, options); err != nil {
 			return Advised(err)
 		}
 		a.singleWriter = true
-		a.health.forget(objectstore.OpPut, objectstore.ErrUnsupported) // the probe's conditional put
 		b.log.Warn("bucket is used without conditional writes, as configured; two gateways would destroy each other's data", "bucket", url)
 	}
 	a.conditional = conditional
-	a.reserve = reserve.Keep(objectstore.WithMetrics(raw, b.metrics))
+	measured := objectstore.WithMetrics(raw, b.metrics)
+	if c := b.conditionsOf(url); c != nil && a.singleWriter {
+		c.record(verdict{objectstore.ConditionalIgnored, time.Now()}) // so that it makes no proofs
+	} else if c != nil {
+		measured = guarded{measured, c, raw}
+	}
+	a.reserve = reserve.Keep(measured)
 	seen := watched{a.reserve, &a.health}
 	a.raw, a.seen, a.limited = raw, seen, objectstore.WithLimit(seen, b.config.Requests)
 	a.bucket = outlastThrottling(a.limited) // who works on a volume tries again
@@ -172,6 +184,15 @@ func (b *Set) attach(ctx context.Context, url string, a *attachment) error {
 		a.bucket = b.Tap(a.bucket)
 	}
 	return nil
+}
+
+// reliedOn reports whether the site has volumes in an S3 bucket, or has found it sound before.
+func (b *Set) reliedOn(url string) bool {
+	state := b.catalog().State()
+	known := state.Bucket(url)
+	wasSound := known != nil && known.Conditional == objectstore.ConditionalHonoured.String()
+	hasVolumes := slices.ContainsFunc(state.Volumes, func(v catalog.Volume) bool { return v.Bucket == url })
+	return strings.HasPrefix(url, "s3:") && (wasSound || hasVolumes)
 }
 
 // sameBucket compares two valid URLs. Earlier versions dropped path_style=false from a URL without
@@ -212,7 +233,11 @@ func (b *Set) examine(ctx context.Context, url string, raw, bucket objectstore.B
 	}
 	probing, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	began := time.Now()
 	found, err := objectstore.Probe(probing, bucket)
+	if c := b.conditionsOf(url); c != nil && found.ConditionalPut != objectstore.ConditionalUntested {
+		c.record(verdict{found.ConditionalPut, began})
+	}
 	unfit := errors.Is(err, objectstore.ErrCorrupt) || errors.Is(err, objectstore.ErrUnsupported) && !errors.Is(err, objectstore.ErrNoConditionalPut)
 	switch {
 	case err == nil, errors.Is(err, objectstore.ErrNoConditionalPut) && !unfit:
@@ -233,7 +258,9 @@ func (b *Set) examine(ctx context.Context, url string, raw, bucket objectstore.B
 			return "", Advised(err)
 		}
 	}
-	if known != nil && known.Conditional == conditional {
+	// A loss is recorded only once the operator has accepted it, so that reliedOn still holds.
+	unaccepted := found.ConditionalPut != objectstore.ConditionalHonoured && !b.SingleWriter(url)
+	if known != nil && (known.Conditional == conditional || unaccepted) {
 		return conditional, nil
 	}
 	_, err = b.catalog().Update(func(s *catalog.State) error {
@@ -258,10 +285,17 @@ func Advised(err error) error {
 
 // Describe returns what is known of the bucket of new volumes.
 func (b *Set) Describe() (conditional string, singleWriter bool) {
-	if a := b.attachment(b.Home()); a.usable() {
-		return a.conditional, a.singleWriter
+	url := b.Home()
+	a := b.attachment(url)
+	if !a.usable() {
+		return "", false
 	}
-	return "", false
+	if c := b.conditionsOf(url); c != nil && !a.singleWriter {
+		if v := c.verdict(); v.answer != objectstore.ConditionalUntested {
+			return v.answer.String(), c.waived && v.lost()
+		}
+	}
+	return a.conditional, a.singleWriter
 }
 
 // trouble says why the bucket of a URL does not answer, and since when; it is nil when it does.
@@ -275,6 +309,9 @@ func (b *Set) trouble(url string) *trouble {
 	b.mu.Unlock()
 	if a == nil || failed != nil && !a.usable() { // another attempt has not ended
 		return failed
+	}
+	if c := b.conditionsOf(location.String()); c != nil && !c.verdict().lost() {
+		a.health.forget(objectstore.OpPut, ErrConditionsLost) // no put may have come since the store recovered
 	}
 	return a.health.reported()
 }

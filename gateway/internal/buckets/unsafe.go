@@ -66,6 +66,7 @@ func (b *Set) checkSafety(ctx context.Context, coordinator func() bool) {
 		if !a.usable() || !b.used(url) {
 			continue
 		}
+		_ = b.Recheck(ctx, url, a.raw, coordinator()) // Faults reports it
 		if a.retention.unsafe.Load() != nil || !a.retention.read.Load() || coordinator() {
 			a.retention.detect(ctx, a.raw)
 		}
@@ -73,10 +74,10 @@ func (b *Set) checkSafety(ctx context.Context, coordinator func() bool) {
 	}
 }
 
-// Faults lists the ending locks and unsafe rules of the buckets in use, and an archived object of each
-// volume that has one. It sends no request.
+// Faults lists the ending locks, lost conditional writes and unsafe rules of the buckets in use, and an
+// archived object of each volume that has one. It sends no request.
 func (b *Set) Faults() []api.Fault {
-	faults := b.lockFaults()
+	faults := append(b.lockFaults(), b.conditionFaults()...)
 	for url, a := range b.all() {
 		if !a.usable() || !b.used(url) {
 			continue

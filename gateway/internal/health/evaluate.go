@@ -343,6 +343,9 @@ func (e *evaluation) status(n *api.NodeOverview) {
 func bucketSubject(url string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(url))) }
 
 func (e *evaluation) unreachable(b api.BucketUse) *finding {
+	if cause := e.lostConditions(func(x api.Fault) bool { return x.Bucket == b.URL }); cause != nil {
+		return cause
+	}
 	f, created := e.problem(api.ProblemBucketUnreachable, bucketSubject(b.URL))
 	if created {
 		if b.Detail == "" { // an older node reports only the raw error

@@ -107,6 +107,8 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		})
 	case "bucket_retention":
 		return e.unsafe(x, "rule", "Bucket %s has a rule that deletes or archives live data.", "Remove the lifecycle or tiering rule at once. Then verify the volumes.")
+	case conditionsLost:
+		return e.withoutConditions(x)
 	case "objects_archived":
 		return e.unsafe(x, "archived", "Objects in bucket %s are archived, so reads of them fail.", "Restore the objects, and copy them to a class that can be read directly.")
 	case "collection_failing":

@@ -37,6 +37,7 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 				"The bucket of mirror " + m.Name + " has the only copy of %s, after a restore, promotion or unfinished switch there.",
 				`Add a mirror of that bucket, or repeat an unfinished "isergate mirror switch". Remove mirror ` + m.Name + " if its source is no longer used.", "mirror add NAME URL --from BUCKET",
 			})
+		case e.lostConditions(ofMirror(m.Name)) != nil:
 		case s.BucketDownSince == nil && (m.State == api.MirrorFailing || m.LagSeconds > usualMirrorLag.Seconds()):
 			e.add(api.ProblemMirrorBehind, m.Name, s.Name, m.Error, advice{
 				"Mirror " + m.Name + " is failing or behind, so it may lack recent data of %s.",
@@ -49,7 +50,7 @@ func (e *evaluation) mirrors(s *api.VolumeSummary) {
 // wholeMirrors finds the problems of a node's mirrors that belong to no volume.
 func (e *evaluation) wholeMirrors(all []api.MirrorHealth) {
 	for _, m := range all {
-		if m.Unreachable != "" {
+		if m.Unreachable != "" && e.lostConditions(ofMirror(m.Name)) == nil {
 			f, _ := e.problem(api.ProblemMirrorBehind, m.Name)
 			f.Summary, f.Detail = "Mirror "+m.Name+" is unreachable, so it gets no deletions and may lack recent data.", m.Unreachable
 			f.Next, f.Command = "Check the mirror's store, network and credentials.", "isergate mirror list"

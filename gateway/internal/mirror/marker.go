@@ -100,6 +100,9 @@ func (m *Mirror) checkMarker(caller context.Context) error {
 			body, err = to.Get(ctx, MarkerKey, maxMarker)
 		}
 	}
+	if err == nil && m.Conditions != nil {
+		err = m.Conditions(ctx, m.leads())
+	}
 	if caller.Err() != nil {
 		return caller.Err()
 	}

@@ -52,6 +52,9 @@ type Config struct {
 	Imports func() []uuid.UUID
 	// Rules, if set, reads the lifecycle rules of To.
 	Rules func(context.Context) (objectstore.Retention, error)
+	// Conditions, if set, returns an error while To is known to lack conditional writes. It is called
+	// with each probe; leads is true on one node of the site.
+	Conditions func(ctx context.Context, leads bool) error
 	// Explain, if set, describes a job's error without the mirror's keys. It is called with no lock held.
 	Explain func(*Mirror, error) string
 }

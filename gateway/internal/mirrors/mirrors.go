@@ -105,7 +105,7 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 		if r.bucket == nil {
 			var b objectstore.Bucket
 			if b, err = s.Buckets.OpenMirror(ctx, &entry, false); err == nil {
-				r.bucket = b
+				r.bucket = s.Buckets.Guard(entry.URL, b)
 			}
 		}
 		return r.bucket, err
@@ -123,6 +123,13 @@ func (s *Service) startLocked(entry catalog.Mirror) {
 				}
 			}
 			return ids
+		},
+		Conditions: func(ctx context.Context, leads bool) error {
+			b, err := open(ctx, entry.URL)
+			if err != nil {
+				return err
+			}
+			return s.Buckets.Recheck(ctx, entry.URL, b, leads)
 		},
 		Rules: func(ctx context.Context) (objectstore.Retention, error) {
 			b, err := open(ctx, entry.URL)

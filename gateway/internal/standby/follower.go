@@ -35,6 +35,8 @@ type FollowerOptions struct {
 	Open func(ctx context.Context, url string) (objectstore.Bucket, error)
 	// OpenWritable opens a bucket without a request. The follower closes it, and changes nothing there.
 	OpenWritable func(context.Context, *catalog.Mirror) (objectstore.Bucket, error)
+	// SingleWriter reports whether this site accepts a bucket without conditional writes.
+	SingleWriter func(url string) bool
 	// Revoke is called with the newest configuration after each poll that has read it, and
 	// again after an error. Calls may overlap.
 	Revoke func(url string, site *Site) error

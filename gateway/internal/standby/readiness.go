@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/jobs"
@@ -121,11 +122,15 @@ func (a *access) checkWrites(ctx context.Context, url string, site *Site) (faile
 	if m := state.MirrorAt(url); m != nil {
 		home = m
 	}
-	if err := a.rewriteClaim(ctx, home, site.Term); err != nil {
+	err := a.rewriteClaim(ctx, home, site.Term)
+	if errors.Is(err, buckets.ErrConditionsLost) {
+		failed = append(failed, fmt.Sprintf("cannot promote in %s: %v; move the active site to another bucket", api.ReadableURLs(url), err))
+	} else if err != nil {
 		failed = append(failed, fmt.Sprintf("cannot write to %s: %s; give this site credentials that may write there", api.ReadableURLs(url), mirrors.Redact(home, err.Error())))
 	}
 	for _, m := range site.CarriedMirrors() {
-		if err := a.rewriteClaim(ctx, &m, site.Term); err != nil {
+		err := a.rewriteClaim(ctx, &m, site.Term)
+		if err != nil && !errors.Is(err, buckets.ErrConditionsLost) { // that does not prevent a promotion
 			failed = append(failed, fmt.Sprintf("cannot write to mirror %s: %s; give this site access to it", m.Name, mirrors.Redact(&m, err.Error())))
 		}
 	}
@@ -133,7 +138,7 @@ func (a *access) checkWrites(ctx context.Context, url string, site *Site) (faile
 }
 
 // rewriteClaim tests the permission to write without changing the bucket: it puts an existing object
-// again. A store checks the permission before the condition.
+// again. A store checks the permission before the condition, and must then refuse the put.
 func (a *access) rewriteClaim(ctx context.Context, m *catalog.Mirror, term uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, requestWait)
 	defer cancel()
@@ -146,6 +151,9 @@ func (a *access) rewriteClaim(ctx context.Context, m *catalog.Mirror, term uint6
 	body, err := b.Get(ctx, key, maxClaim)
 	if err == nil {
 		err = b.PutIfAbsent(ctx, key, body)
+	}
+	if err == nil && !a.opt.SingleWriter(m.URL) {
+		return buckets.ErrConditionsLost
 	}
 	if errors.Is(err, objectstore.ErrExists) || errors.Is(err, objectstore.ErrNotFound) { // a new mirror has no claim yet
 		return nil

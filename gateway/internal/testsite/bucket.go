@@ -22,8 +22,13 @@ type SimBucket struct {
 	W         *SimWorld
 	Name, URL string
 	Store     objectstore.Bucket
-	onlyLink  *SimLink   // if set, all sites share it
-	mu        sync.Mutex // makes a backup or a rollback atomic for the sites
+	// IgnoresConditions makes a put replace an existing object, as Ceph does with versioning.
+	IgnoresConditions atomic.Bool
+	// Proofs counts the puts of objectstore.ProofKey, and ProofVersions those that were stored.
+	Proofs, ProofVersions atomic.Int64
+
+	onlyLink *SimLink   // if set, all sites share it
+	mu       sync.Mutex // makes a backup or a rollback atomic for the sites
 }
 
 func (w *SimWorld) NewBucket(name string) *SimBucket {
@@ -52,6 +57,7 @@ func (b *SimBucket) Objects() SimBackup {
 		page, err := b.Store.List(t.Context(), "", after, 1000)
 		NoError(t, err)
 		if len(page) == 0 {
+			delete(all, objectstore.ProofKey) // any site creates it, at a time of its own
 			return all
 		}
 		for _, o := range page {
@@ -84,7 +90,7 @@ func (b *SimBucket) RollBack(to SimBackup) {
 type SimLink struct {
 	Target   *SimBucket
 	Requests atomic.Int64
-	Changes  atomic.Int64 // puts and deletions that reached the bucket
+	Changes  atomic.Int64 // puts and deletions that reached the bucket, but for proofs
 	Uploads  sync.Map     // from a volume's UUID to the time of the last put of one of its objects
 
 	mu     sync.Mutex
@@ -212,7 +218,8 @@ func (s SimStore) request(ctx context.Context, op objectstore.Op, apply func(obj
 	case s.Process.dead.Load(), chance < faults.rate/2:
 		err = lost
 	default:
-		if op == objectstore.OpPut || op == objectstore.OpDelete {
+		changes := op == objectstore.OpPut || op == objectstore.OpDelete
+		if changes && !slices.Contains(keys, objectstore.ProofKey) {
 			s.Changes.Add(1)
 		}
 		s.Target.mu.Lock()
@@ -250,7 +257,14 @@ func (s SimStore) PutIfAbsent(ctx context.Context, key string, body []byte) erro
 		body = nil // it is costly to copy, and never read
 	}
 	return s.request(ctx, objectstore.OpPut, func(b objectstore.Bucket) error {
+		if s.Target.IgnoresConditions.Load() {
+			_ = b.Delete(ctx, key) // if it fails, so does the put
+		}
 		err := b.PutIfAbsent(ctx, key, body)
+		if key == objectstore.ProofKey {
+			s.Target.Proofs.Add(1)
+			s.Target.ProofVersions.Add(Either[int64](err == nil, 1, 0))
+		}
 		if rest, ok := strings.CutPrefix(key, "volumes/"); ok && err == nil {
 			id, _, _ := strings.Cut(rest, "/")
 			s.Uploads.Store(id, time.Now())

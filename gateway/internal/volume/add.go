@@ -93,7 +93,7 @@ func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) erro
 // Restore fences a volume's former owner, loads its map from the bucket, and lists it. The
 // reconciler then opens it. Size, block size, policy and holds come from the bucket. A restore that is
 // interrupted before the commit leaves the volume whole in the bucket, and can be repeated.
-// An Identity in the entry replaces the one in the bucket.
+// An Identity in the entry replaces the one in the bucket. Call buckets.Set.Prove first.
 func (s *Set) Restore(ctx context.Context, entry catalog.Volume, allowLoss bool) (cache.RestoreReport, error) {
 	return s.restore(ctx, entry, Inherited{}, allowLoss)
 }
@@ -147,6 +147,9 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	if err == nil && recordsDisk { // even if unchanged: it overrides a former owner's late record
 		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}
 		err = term.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+	}
+	if err == nil { // the store may have changed since the caller's proof
+		err = s.opt.Buckets.Prove(ctx, entry.Bucket)
 	}
 	if err == nil {
 		reached("restore: detached")

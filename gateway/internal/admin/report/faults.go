@@ -93,6 +93,9 @@ func (a *Service) undecided() []string {
 	for _, url := range a.opt.Buckets.RulesUnknown() {
 		ids = append(ids, health.RuleProblem(url))
 	}
+	for _, url := range a.opt.Buckets.ConditionsUnknown() {
+		ids = append(ids, health.ConditionsProblem(url))
+	}
 	for _, url := range a.opt.Buckets.LocksUnknown() {
 		ids = append(ids, slices.DeleteFunc(health.LockProblems(url), func(id string) bool { return !a.opt.Health.IsOpen(id) })...)
 	}

@@ -431,6 +431,9 @@ func (a *Service) SwitchToMirror(ctx context.Context, name string, r api.SwitchT
 	if a.opt.Mirrors.Duty(entry) == mirror.Inactive {
 		return api.Repointed{}, a.whyInactive()
 	}
+	if err := a.refuseUnfenced(ctx, entry.URL); err != nil {
+		return api.Repointed{}, err
+	}
 	if _, err := a.opt.Buckets.Open(ctx, entry.URL); err != nil { // without volumes, no step would examine it
 		return api.Repointed{}, api.Errorf(api.CodeUnavailable, "nothing was switched: %w", err)
 	}

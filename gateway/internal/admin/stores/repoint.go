@@ -6,12 +6,16 @@ import (
 	"fmt"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/objectstore"
 )
 
 // RepointBucket implements api.BucketService.
 func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
 	if err := a.opt.Fleet.Ready(); err != nil {
+		return api.Repointed{}, err
+	}
+	if err := a.refuseUnfenced(ctx, r.To); err != nil {
 		return api.Repointed{}, err
 	}
 	if !r.Force {
@@ -26,6 +30,19 @@ func (a *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.R
 		done.Warnings = append(done.Warnings, a.opt.Standby.RedirectStandby(ctx, from.String(), done.Bucket)...)
 	}
 	return done, a.reopenRepointed(ctx, done, err)
+}
+
+// refuseUnfenced keeps volumes from moving to a store that has lost its conditional writes. The move
+// itself reports any other fault of the destination.
+func (a *Service) refuseUnfenced(ctx context.Context, url string) error {
+	to, err := objectstore.ParseURL(url)
+	if err == nil {
+		err = a.opt.Buckets.Prove(ctx, to.String())
+	}
+	if errors.Is(err, buckets.ErrConditionsLost) {
+		return fmt.Errorf("nothing was switched: %w", err)
+	}
+	return nil
 }
 
 // reopenRepointed opens the switched volumes that could not be opened before, and adds failures to err.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/internal/standby"
@@ -106,6 +107,10 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 	config := publisher.Config(&state, to)
 	if err := cmp.Or(checkMovable(&state, config), a.checkLoggedOut(ctx, r.Force)); err != nil {
 		return was, err
+	}
+	unfenced := a.opt.Buckets.Prove(ctx, to.URL)
+	if errors.Is(unfenced, buckets.ErrConditionsLost) { // the standby would refuse; the next steps report an outage
+		return was, unfenced
 	}
 	if _, err := a.stepVolumes(ctx, config.Volumes, api.StandbyStep{Step: stepUpload, URL: to.URL}); err != nil {
 		return was, err

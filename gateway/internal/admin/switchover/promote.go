@@ -69,6 +69,11 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 	if err != nil {
 		return out, err
 	}
+	if role.Rebuild == uuid.Nil || resumed { // beginRebuild has its own proof
+		if err := a.opt.Buckets.Prove(ctx, url); err != nil {
+			return out, fmt.Errorf("the %s cannot proceed: %w", what, err)
+		}
+	}
 	if f := a.follower; !r.Force && f.Status().Unfenced == "" && f.StillWriting(ctx) {
 		return out, rules.Conflict(`nothing was promoted: the active site is running, and reports writes that a promotion would lose. ` +
 			`Run "isergate standby handover" there first, or stop it, or repeat with --force`)

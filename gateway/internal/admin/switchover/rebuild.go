@@ -97,6 +97,9 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 			return was, err
 		}
 	}
+	if err := a.opt.Buckets.Prove(ctx, url); err != nil {
+		return was, err
+	}
 	claimed, _, err := standby.NewestClaim(ctx, b)
 	if err != nil {
 		return was, errBucket(err)

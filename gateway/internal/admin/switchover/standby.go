@@ -79,6 +79,7 @@ func (a *Service) Init(o Options) {
 	a.follower = standby.NewFollower(standby.FollowerOptions{
 		State: a.opt.Catalog.State, Nodes: func() []uuid.UUID { return a.standbyNodes(false) }, Engine: a.opt.Engine, Follow: a.opt.Volumes.Follow,
 		Open: a.opt.Buckets.OpenReadOnly, Keys: a.opt.Keys, Event: a.opt.Events.Emit, Revoke: a.followRevocations,
+		SingleWriter: a.opt.Buckets.SingleWriter,
 		OpenWritable: func(ctx context.Context, m *catalog.Mirror) (objectstore.Bucket, error) {
 			return a.opt.Buckets.OpenMirror(ctx, m, false)
 		},

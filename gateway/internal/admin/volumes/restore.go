@@ -49,6 +49,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	if err := a.opt.Stores.AdmitRestore(ctx, bucket, url, found.ID, r.Force); err != nil {
 		return api.Restored{}, err
 	}
+	if err := a.opt.Buckets.Prove(ctx, url); err != nil {
+		return api.Restored{}, fmt.Errorf("volume %s was not restored: %w", name, err)
+	}
 	entry := catalog.Volume{ID: found.ID, Name: name, Bucket: url, Created: time.Now().UTC()}
 	if r.NewIdentity {
 		entry.Identity = uuid.New()

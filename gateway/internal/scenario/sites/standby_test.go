@@ -52,14 +52,15 @@ func TestPromotionIsWarmAndQuick(t *testing.T) {
 		NoError(t, active.Named("v0").Engine().CheckOwner(t.Context()))
 		StopNode(t, active.Node)
 
-		began, before := time.Now(), standby.Link.Requests.Load()
+		began, before, proofs := time.Now(), standby.Link.Requests.Load(), standby.Link.Target.Proofs.Load()
 		p := standby.Promote()
 		took, limit := time.Since(began), time.Second+time.Duration(volumes)*30*time.Millisecond
 		time.Sleep(3 * time.Second)                                                 // the volumes open their epochs in the background
 		sent, most := standby.Link.Requests.Load()-before, int64(40+(42+2)*volumes) // two read the working set
-		t.Logf("%d volumes: %d requests, served after %s", volumes, sent, took)
-		if sent > most {
-			t.Errorf("%d requests, want at most %d", sent, most)
+		proofs = standby.Link.Target.Proofs.Load() - proofs                         // volumes that are restored together share one
+		t.Logf("%d volumes: %d requests, of which %d are proofs, served after %s", volumes, sent, proofs, took)
+		if sent-proofs > most || proofs > int64(volumes/2) {
+			t.Errorf("%d requests and %d proofs, want at most %d and %d", sent-proofs, proofs, most, volumes/2)
 		}
 		if took > limit || len(p.Volumes) != volumes || len(standby.Parts.Catalog.State().Targets[0].LUNs) != volumes {
 			t.Errorf("after %s (limit %s): %+v", took, limit, p)

@@ -337,7 +337,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: isergate, code: bucket_unsafe}
             exp_annotations:
-              summary: A bucket deletes or archives live data in isergate
+              summary: A bucket deletes or archives live data, or cannot fence, in isergate
               runbook: /usr/share/doc/isergate/runbook.md#bucket_unsafe
       - {alertname: IsergateBucketUnsafe, eval_time: 40m, exp_alerts: []}
 
