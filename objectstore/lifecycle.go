@@ -89,6 +89,9 @@ func (r *Retention) addRule(rule types.LifecycleRule, root string) (classes []st
 			r.VersionDays = min(days, cmp.Or(r.VersionDays, days))
 		}
 	}
+	if e := rule.Expiration; e != nil && all && !bySize && aws.ToBool(e.ExpiredObjectDeleteMarker) {
+		r.KeepsMarkers = false
+	}
 	return classes
 }
 

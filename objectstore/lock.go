@@ -21,6 +21,8 @@ const (
 	opSetLock Op = "set_lock"
 )
 
+var withContentMD5 = s3.WithAPIOptions(smithyhttp.AddContentChecksumMiddleware)
+
 // Lock is the retention of one object under S3 Object Lock. The zero Lock means none.
 type Lock struct {
 	Mode  string // COMPLIANCE or GOVERNANCE
@@ -81,7 +83,7 @@ func (b *s3Bucket) SetLock(ctx context.Context, key string, l Lock) error {
 	_, err = b.client.PutObjectRetention(ctx, &s3.PutObjectRetentionInput{
 		Bucket: &b.loc.Bucket, Key: aws.String(b.root + key),
 		Retention: &types.ObjectLockRetention{Mode: types.ObjectLockRetentionMode(l.Mode), RetainUntilDate: aws.Time(l.Until.UTC())},
-	}, s3.WithAPIOptions(smithyhttp.AddContentChecksumMiddleware)) // MinIO before 2025 requires Content-MD5
+	}, withContentMD5) // MinIO before 2025 requires it
 	if err != nil {
 		return b.lockError(ctx, opSetLock, key, err)
 	}

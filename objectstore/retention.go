@@ -21,6 +21,8 @@ type Retention struct {
 	Versioned bool
 	// VersionDays is when a lifecycle rule removes noncurrent versions; 0 if none is known to.
 	VersionDays int
+	// KeepsMarkers means that no lifecycle rule is known to remove the delete markers that remain then.
+	KeepsMarkers bool
 	// Locked means that object lock is enabled. LockDays is its default retention, if any.
 	Locked   bool
 	LockDays int
@@ -89,6 +91,7 @@ func DetectRetention(ctx context.Context, b Bucket) (r Retention, failed error) 
 	name := &s.loc.Bucket
 	if out, err := s.client.GetBucketVersioning(ctx, &s3.GetBucketVersioningInput{Bucket: name}); answered("versioning", err) {
 		r.Versioned = out.Status == types.BucketVersioningStatusEnabled
+		r.KeepsMarkers = r.Versioned && !s.gcs // Google has none
 	}
 	if out, err := s.client.GetObjectLockConfiguration(ctx, &s3.GetObjectLockConfigurationInput{Bucket: name}); answered("object lock", err) {
 		r.addLock(out.ObjectLockConfiguration)

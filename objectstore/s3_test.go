@@ -443,7 +443,7 @@ func TestS3DeleteFallsBack(t *testing.T) {
 		{"one failed", func(w http.ResponseWriter, r *http.Request) {
 			io.WriteString(w, "<DeleteResult><Error><Key>pre/b</Key><Code>InternalError</Code></Error></DeleteResult>")
 		}, objectstore.ErrTransient, 2, 0},
-		{"denied", func(w http.ResponseWriter, r *http.Request) { xmlError(w, 403, "AccessDenied") }, objectstore.ErrDenied, 2, 0},
+		{"batches are denied", func(w http.ResponseWriter, r *http.Request) { xmlError(w, 403, "AccessDenied") }, nil, 2, 6},
 		{"no bucket", func(w http.ResponseWriter, r *http.Request) { xmlError(w, 404, "NoSuchBucket") }, objectstore.ErrNoBucket, 2, 0},
 		{"down", func(w http.ResponseWriter, r *http.Request) { xmlError(w, 503, "SlowDown") }, objectstore.ErrTransient, 2, 0},
 	} {

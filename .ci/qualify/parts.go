@@ -50,6 +50,7 @@ var parts = []part{
 	{name: "packages", release: true, shell: "make dist", tier: testtier.Lab, match: ` TestDist`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
 	{name: "lab-site", release: true, tier: testtier.Lab, match: ` TestSiteLab`},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
+	{name: "lab-stores", release: true, shell: ".ci/stores", tier: testtier.Lab, match: ` TestStores`},
 	{name: "lab-drivers", tier: testtier.Lab, match: `Proxmox|Cinder|OSBrick`},
 	{name: "lab-kernel", release: true, tier: testtier.Lab, match: ` TestLinux(|OverISER|Verbs|VerbsCluster|Policies)$`},
 	{name: "lab-postgresql", tier: testtier.Lab, match: ` TestLinuxPostgreSQL`},

@@ -29,6 +29,7 @@ var flagWords = map[string][]string{
 	"role":       {"viewer", "snapshotter", "operator", "admin"},
 	"output":     {"table", "json"},
 	"log-level":  {"debug", "info", "warn", "error"},
+	"layout":     {"plain", "versioned", "locked"},
 	"log-format": {"text", "json"},
 }
 

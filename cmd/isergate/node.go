@@ -144,7 +144,8 @@ func (c *cli) bucket() *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("key-file", "key-command")
 	cmd.Flags().BoolVar(&verify, "verify", false, "read every object whole and check every checksum; report damage to the gateway named by --api or ISERGATE_API")
 	addPastFlag(cmd, &at)
-	return group("bucket", "Inspect, copy, purge and switch buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint())
+	return group("bucket", "Set up, inspect, copy, purge and switch buckets", cmd, c.bucketCopy(), c.bucketPurge(), c.bucketRepoint(),
+		c.bucketPolicy(), c.bucketLifecycle())
 }
 
 // inspected says how far an inspection is.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/internal/bucketsetup"
 	"github.com/isergate/isergate/internal/siteclock"
 	"github.com/isergate/isergate/objectstore"
 )
@@ -20,18 +21,19 @@ func checkRestore(ctx context.Context, b objectstore.Bucket, r objectstore.Reten
 		f.Detail += "; no default lock was found, so a key that may delete versions can destroy them"
 		return f
 	}
-	page, err := b.List(ctx, "volumes/", "", objectstore.MaxListPage)
-	if err == nil && len(page) == 0 {
+	page, _, err := objectstore.ListPage(ctx, b, "volumes/", "")
+	if err != nil {
+		f.Result, f.Remedy = Warning, "try again"
+		f.Detail += "; cannot list the objects: " + err.Error()
+	}
+	if len(page) == 0 {
 		return f
 	}
-	var lock objectstore.Lock
 	ctx, store := siteclock.OfStore(ctx)
-	if err == nil {
-		lock, err = locker.Lock(ctx, slices.MinFunc(page, func(x, y objectstore.Info) int { return x.Modified.Compare(y.Modified) }).Key)
-	}
+	lock, err := locker.Lock(ctx, slices.MinFunc(page, func(x, y objectstore.Info) int { return x.Modified.Compare(y.Modified) }).Key)
 	switch {
 	case err != nil:
-		f.Result, f.Remedy = Warning, "allow s3:GetObjectRetention, and try again"
+		f.Result, f.Remedy = Warning, "allow "+bucketsetup.Actions(bucketsetup.ReadLocks)+", and try again"
 		f.Detail += "; cannot read a lock: " + err.Error()
 		return f
 	case store.Now().Before(lock.Until):

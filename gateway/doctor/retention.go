@@ -5,8 +5,11 @@ import (
 	"context"
 	"strings"
 
+	"github.com/isergate/isergate/internal/bucketsetup"
 	"github.com/isergate/isergate/objectstore"
 )
+
+const useLifecycle = `; "isergate bucket lifecycle URL" prints the whole rule`
 
 // checkRetention reports what an S3 bucket keeps after garbage collection, or deletes or archives by
 // itself.
@@ -33,14 +36,17 @@ func checkRetention(ctx context.Context, c store) []Finding {
 	case r.UnknownClass != "":
 		f.Remedy = "remove that rule, unless objects of this class can be read without a restore"
 	case r.KeepsDeleted():
-		f.Remedy = "add a lifecycle rule that expires noncurrent versions and delete markers"
+		f.Remedy = "add a lifecycle rule that expires noncurrent versions and delete markers" + useLifecycle
 	case len(r.Unreadable) > 0:
-		f.Remedy = "grant these permissions, or set gc.min_age and gc.keeps_deleted if they apply"
+		f.Remedy = "grant these permissions, or set gc.min_age and gc.keeps_deleted if they apply: " + bucketsetup.Actions(r.Unreadable...)
+	case r.KeepsMarkers:
+		f.Detail += "; delete markers stay for ever, which slows down a restore of an earlier time"
+		f.Remedy = "add ExpiredObjectDeleteMarker to the lifecycle rule" + useLifecycle
 	default:
 		f.Result, f.Detail = OK, cmp.Or(f.Detail, "no versioning, object lock, expiry or archiving found")
 	}
 	if r.Versioned {
-		return []Finding{f, checkRestore(ctx, b, r)}
+		return []Finding{f, checkRestore(ctx, b, r), checkVersions(ctx, b)}
 	}
 	return []Finding{f}
 }

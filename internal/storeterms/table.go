@@ -21,7 +21,8 @@ var (
 			"https://raw.githubusercontent.com/api-evangelist/amazon-s3/refs/heads/main/plans/amazon-s3-plans-pricing.yml",
 		},
 	}
-	google = &Terms{
+	// Google is Google Cloud Storage.
+	Google = &Terms{
 		Name: "Google Cloud Storage Standard in us-east1", domain: "googleapis.com",
 		Prices:       Prices{0.02, 0.005, 0.0004, 0.12},
 		classMinDays: map[string]int{"NEARLINE": 30, "COLDLINE": 90, "ARCHIVE": 365},
@@ -38,7 +39,7 @@ var (
 
 var providers = []*Terms{
 	Amazon,
-	google,
+	Google,
 	{
 		Name: "Cloudflare R2 Standard", domain: "r2.cloudflarestorage.com",
 		Prices: Prices{0.015, 0.0045, 0.00036, 0}, Free: Allowance{StorageGiB: 10, Puts: 1e6, Gets: 10e6},

@@ -1,5 +1,5 @@
 // Package storeterms knows what object stores charge. No S3 request reveals that, so a table gives the
-// terms by endpoint. docs/operate/cost.md has the same table, and a test compares the two.
+// terms by endpoint. docs/operate/object-stores.md has the same table, and a test compares the two.
 package storeterms
 
 import (
@@ -66,7 +66,7 @@ func OfEndpoint(endpoint string, gcs bool) *Terms {
 	u, err := url.Parse(endpoint)
 	switch {
 	case gcs:
-		return google
+		return Google
 	case endpoint == "":
 		return Amazon
 	case err != nil || u.Hostname() == "":

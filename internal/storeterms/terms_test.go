@@ -34,14 +34,16 @@ func TestOfBucket(t *testing.T) {
 }
 
 func TestManualHasTheTable(t *testing.T) {
-	manual, err := os.ReadFile("../../docs/operate/cost.md")
+	manual, err := os.ReadFile("../../docs/operate/object-stores.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range providers {
-		row := fmt.Sprintf("| %s | `%s` | %g | %g | %g | %g |", p.Name, p.domain, p.StoragePerGiB, p.PutPerThousand, p.GetPerThousand, p.EgressPerGiB)
-		if !strings.Contains(string(manual), row) {
-			t.Errorf("the manual lacks %q", row)
+		prices := fmt.Sprintf("| %g, %g, %g, %g |", p.StoragePerGiB, p.PutPerThousand, p.GetPerThousand, p.EgressPerGiB)
+		_, row, _ := strings.Cut(string(manual), "\n| "+p.Name+" |")
+		row, _, _ = strings.Cut(row, "\n")
+		if !strings.Contains(row, p.domain+"` |") || !strings.Contains(row, prices) {
+			t.Errorf("the manual's row for %s lacks %s or %q", p.Name, p.domain, prices)
 		}
 		if p.Basis == "" || len(p.Sources) == 0 {
 			t.Errorf("%s has no basis or no sources, for which the manual refers to this table", p.Name)

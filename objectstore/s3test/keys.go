@@ -6,12 +6,16 @@ import (
 	"os/exec"
 )
 
-// AddKey makes a Versitygw accept another key for all its buckets.
+// AddKey makes a Versitygw accept another key for all its buckets. A Radosgw gets a user of that name,
+// who has no access until a bucket's policy grants it.
 func (s *Server) AddKey(ctx context.Context, id, secret string) error {
+	if s.Kind == Radosgw {
+		return s.administerRadosgw(ctx, "user", "create", "--uid", id, "--display-name", id, "--access-key", id, "--secret-key", secret)
+	}
 	return s.administer(ctx, "create-user", "--access", id, "--secret", secret, "--role", "admin")
 }
 
-// RevokeKey undoes AddKey.
+// RevokeKey undoes a Versitygw's AddKey.
 func (s *Server) RevokeKey(ctx context.Context, id string) error {
 	return s.administer(ctx, "delete-user", "--access", id)
 }

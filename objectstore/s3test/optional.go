@@ -69,7 +69,7 @@ func (s *Server) startSeaweedFS(ctx context.Context) error {
 	}
 	argv := []string{
 		"weed", "-logtostderr", "server", "-dir=" + s.dir, "-ip=127.0.0.1", "-master.telemetry=false",
-		"-master.volumeSizeLimitMB=256", "-volume.max=100", "-s3", "-s3.port.iceberg=0",
+		"-master.volumeSizeLimitMB=256", "-volume.max=100", "-s3", "-s3.port.iceberg=0", "-s3.iam.readOnly=false",
 		"-s3.localSocket=" + s.path("s3.sock"), "-filer.localSocket=" + s.path("filer.sock"),
 	}
 	for i, service := range []string{"s3", "master", "volume", "filer"} {

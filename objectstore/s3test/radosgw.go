@@ -124,11 +124,19 @@ func (s *Server) startRadosgw(ctx context.Context) error {
 // SetQuota limits the size of all objects of a Radosgw server. Call it before the first request.
 func (s *Server) SetQuota(ctx context.Context, bytes int64) error {
 	for _, verb := range []string{"set", "enable"} {
-		cmd := exec.CommandContext(ctx, "radosgw-admin", "-c", s.path("ceph.conf"), "-n", "client.rgw",
-			"quota", verb, "--quota-scope", "user", "--uid", "test", "--max-size", fmt.Sprint(bytes))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			return fmt.Errorf("s3test: quota %s: %w: %.1000s", verb, err, out)
+		err := s.administerRadosgw(ctx, "quota", verb, "--quota-scope", "user", "--uid", "test", "--max-size", fmt.Sprint(bytes))
+		if err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func (s *Server) administerRadosgw(ctx context.Context, args ...string) error {
+	cmd := exec.CommandContext(ctx, "radosgw-admin", append([]string{"-c", s.path("ceph.conf"), "-n", "client.rgw"}, args...)...)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("s3test: %s %s: %w: %.1000s", args[0], args[1], err, out)
 	}
 	return nil
 }

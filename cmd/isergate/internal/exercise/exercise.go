@@ -159,7 +159,9 @@ func (r *run) probeBucket(ctx context.Context) (usable bool) {
 		} else if err != nil {
 			return "", err
 		}
-		r.report.Checks = slices.DeleteFunc(r.report.Checks, func(f doctor.Finding) bool { return f.Check == "bucket" || f.Check == "retention" })
+		r.report.Checks = slices.DeleteFunc(r.report.Checks, func(f doctor.Finding) bool {
+			return slices.Contains([]string{"bucket", "retention", "versions"}, f.Check)
+		})
 		var bucket api.BucketCheck
 		for _, c := range probe.Checks {
 			if r.record(c.Check, doctor.Result(c.Result), c.Detail, c.Remedy); c.Check == "bucket" {
