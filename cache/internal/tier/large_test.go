@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/cache/readcache"
@@ -32,6 +33,10 @@ func smallFiles(t *testing.T, files int64, calls *atomic.Int64) *largeCache {
 // compared too. With thirty times the files, such a walk takes thirty times as long.
 func TestWorkDoesNotFollowTheSizeOfTheCache(t *testing.T) {
 	testtier.SlowUnderRace(t)
+	synctest.Test(t, compareWork) // the clock decides whether the node is busy, and when the log is synced
+}
+
+func compareWork(t *testing.T) {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	type work struct {
