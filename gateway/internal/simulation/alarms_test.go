@@ -90,6 +90,8 @@ func (t simTurn) explainsAlarm(p api.Problem) bool {
 		return follows(last.node)
 	case api.ProblemBucketUnreachable:
 		return follows(last.bucket)
+	case api.ProblemBucketUnsafe:
+		return strings.HasPrefix(p.ID, "bucket_unsafe:conditions-") && follows(last.bucket)
 	case api.ProblemNodeImpaired:
 		return strings.HasPrefix(p.ID, "node_impaired:bucket-") && follows(last.bucket)
 	case api.ProblemVolumeNotServed, api.ProblemContractUnmet:

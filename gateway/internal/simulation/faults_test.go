@@ -71,6 +71,7 @@ func faultActions() []simAction {
 			t.endure("sites with slow disks")
 		}},
 		{"outage", themeOutages, when(inUse, 0.5, 0), simTurn.beginOutage},
+		{"lose conditional writes", themeOutages, when(simTurn.mayLoseConditions, 0.1, 0), simTurn.loseConditions},
 		{"end the faults", themeData, when(func(t simTurn) bool { return t.site.impaired() }, 4, 0), func(t simTurn) {
 			t.did(nil)
 			t.site.endOutages()
