@@ -93,3 +93,7 @@ func inThrowAwayRoot(t *testing.T, script string, files ...string) {
 		t.Fatalf("exit %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
 }
+
+// Tests move their threads to other network namespaces. That must never happen to the main thread,
+// because /proc/self describes it. Locking it here reserves it for the main goroutine.
+func init() { runtime.LockOSThread() }
