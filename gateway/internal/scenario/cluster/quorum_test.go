@@ -78,8 +78,11 @@ func TestQuorumGrowsAndShrinksWithTheCluster(t *testing.T) {
 		id := s.Listed(second).ID
 		NoError(t, founder.Client.ChangeNode(ctx, id, api.ChangeNode{State: "draining"}))
 		d.MustFill('c')
-		second.Mend()
 		NoError(t, founder.Client.ChangeNode(ctx, id, api.ChangeNode{State: "up"}))
+		// The request returns once Raft has committed it, which can be before an owner has seen it.
+		s.Await("the owner counts the second node again", func() bool { return !founder.DescribeVolume("v").ContractMet })
+		founder.MustLackQuorum("v", d)
+		second.Mend()
 		s.MustFillQuorum(d, 'd')
 
 		// A volume is not placed on a node that is offline, but its quorum still counts that node.
