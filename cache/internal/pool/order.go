@@ -251,7 +251,7 @@ func (ix *Index) Summary() Summary {
 	return sum
 }
 
-// Cursor is the file at which a search goes on. The zero value is the oldest.
+// Cursor records the file at which a search resumes. The zero value starts at the oldest file.
 type Cursor struct{ id uint64 }
 
 // Search yields up to limit files by age, from the cursor on and round to it again, and advances the

@@ -216,8 +216,8 @@ func (b *Set) Recheck(ctx context.Context, url string, store objectstore.Bucket,
 	return nil
 }
 
-// Prove returns nil only if the store of a bucket or mirror honours a conditional write now, or the
-// operator has declared a single writer. Whoever takes a volume over must call it.
+// Prove tests the conditional writes of a bucket or mirror with a new request, and fails unless they
+// work or bucket.single_writer applies. It must be called before a volume is taken over.
 func (b *Set) Prove(ctx context.Context, url string) error {
 	since, c := time.Now(), b.conditionsOf(url)
 	if c == nil {

@@ -212,7 +212,8 @@ func (s realStore) walk() {
 	}
 }
 
-// enableVersionsLater ends Ceph's fencing under a running site, which goes on as a single writer.
+// enableVersionsLater enables versioning while a site runs. Ceph then ignores conditional writes, so
+// the site must report that, and must work again once it is declared a single writer.
 func (s realStore) enableVersionsLater() {
 	url := s.createBucket("plain", "plain")
 	key := s.createKey("plain-site", "plain", "")
