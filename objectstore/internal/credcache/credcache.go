@@ -4,6 +4,7 @@ package credcache
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -104,6 +105,7 @@ func (c *Cache) finish(f *fetch) {
 		if left := c.current.Expires.Sub(now); left > 0 {
 			wait = max(wait, left/2, left-refreshAhead)
 		}
+	case errors.Is(f.err, context.Canceled): // the bucket was closed
 	case c.current.HasKeys():
 		c.log.Warn("cannot refresh the S3 credentials", "err", f.err)
 		// As in the SDK, instance credentials outlive their expiry while the metadata service is down.

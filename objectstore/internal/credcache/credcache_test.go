@@ -1,9 +1,11 @@
 package credcache
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -69,6 +71,24 @@ func TestOnlyInstanceCredentialsOutliveExpiry(t *testing.T) {
 				t.Errorf("%s: %v", source, err)
 			}
 		})
+	}
+}
+
+func TestOnlyFailedRefreshesAreLogged(t *testing.T) {
+	for failure, want := range map[error]bool{errors.New("down"): true, &aws.RequestCanceledError{Err: context.Canceled}: false} {
+		var log strings.Builder
+		var err error
+		c := New(slog.New(slog.NewTextHandler(&log, nil)), func() (aws.Credentials, error) {
+			return aws.Credentials{AccessKeyID: "a", SecretAccessKey: "s"}, err
+		})
+		for _, err = range []error{nil, failure} {
+			if got := c.Reload(t.Context()); !errors.Is(got, err) {
+				t.Fatalf("got %v, want %v", got, err)
+			}
+		}
+		if logged := log.Len() > 0; logged != want {
+			t.Errorf("%v: the log has %q", failure, &log)
+		}
 	}
 }
 
