@@ -46,7 +46,7 @@ func checkRetention(ctx context.Context, c store) []Finding {
 		f.Result, f.Detail = OK, cmp.Or(f.Detail, "no versioning, object lock, expiry or archiving found")
 	}
 	if r.Versioned {
-		return []Finding{f, checkRestore(ctx, b, r), checkVersions(ctx, b)}
+		return []Finding{f, checkRestore(ctx, b, r), checkVersions(ctx, b, c)}
 	}
 	return []Finding{f}
 }

@@ -117,7 +117,7 @@ func (s realStore) theft(layout string) {
 	g.run("volume", "gc", "db", "--grace", "0", "--wait")
 	content, masterKey := g.run("volume", "export", "db", "-"), filepath.Join(g.dir, "etc", "master.key")
 	doctor := g.try("doctor", "--config", g.args[2]).stdout
-	mentions(t, doctor, "versioning keeps deleted objects for 10 days", "the store has refused to let it delete one")
+	mentions(t, doctor, "versioning keeps deleted objects for 10 days", "the store has refused to let it delete one", "credentials given to this command")
 	if regexp.MustCompile(`(?m)^(retention|restore|versions) +[^o ]`).MatchString(doctor) {
 		t.Errorf("doctor finds fault with the guide's bucket:\n%s", doctor)
 	}
