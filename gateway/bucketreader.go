@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -116,18 +116,17 @@ func (r *BucketReader) open(ctx context.Context, s StoredState) (out StoredDisk,
 	case err == nil:
 		err = api.Errorf(api.CodeConflict, "with a snapshot, --at reads the bucket as it was: %w", noVersions)
 	case !errors.Is(noVersions, objectstore.ErrNotVersioned):
-		err = fmt.Errorf("%w; the bucket's versions cannot be read either: %v", err, noVersions)
+		err = fmt.Errorf("%w; the bucket's versions do not help either: %v", err, noVersions)
 	}
 	return out, disk, err
 }
 
 func versionsMayHelp(err error) bool {
-	for _, kind := range []error{volumelog.ErrNoHistory, volumelog.ErrNoVolume, volumelog.ErrKeyMissing, objectstore.ErrCorrupt, objectstore.ErrNotFound} {
-		if errors.Is(err, kind) {
-			return true
-		}
-	}
-	return false
+	return isAny(err, volumelog.ErrNoHistory, volumelog.ErrNoVolume, volumelog.ErrKeyMissing, objectstore.ErrCorrupt, objectstore.ErrNotFound)
+}
+
+func isAny(err error, kinds ...error) bool {
+	return slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 func (r *BucketReader) openIn(ctx context.Context, raw objectstore.Bucket, s StoredState) (out StoredDisk, _ *extract.Disk, _ error) {
@@ -176,7 +175,7 @@ func (r *BucketReader) explain(name string, err error) error {
 	case errors.Is(err, volumelog.ErrPurged):
 		return api.Errorf(api.CodeNotFound, "%w: try a mirror, or --at on a versioned bucket", err).Because(api.ReasonVolumeNotFound)
 	case errors.Is(err, volumelog.ErrNoVolume):
-		return api.Errorf(api.CodeNotFound, `%w: see "isergate volume list %s"`, err, from).Because(api.ReasonVolumeNotFound)
+		return api.Errorf(api.CodeNotFound, `%w: check the URL's prefix, and see "isergate volume list %s"`, err, from).Because(api.ReasonVolumeNotFound)
 	case errors.Is(err, volumelog.ErrAmbiguous):
 		return api.Errorf(api.CodeConflict, `%w: choose a UUID from "isergate volume list %s"`, err, from)
 	case errors.Is(err, volumelog.ErrNoSnapshot):
@@ -189,14 +188,21 @@ func (r *BucketReader) explain(name string, err error) error {
 	return explainReading(err)
 }
 
+// readFailures are the ways in which a store fails a read. Its advice would not fit any other error,
+// such as a wrong argument or a full local disk.
+var readFailures = []error{
+	objectstore.ErrTransient, objectstore.ErrNotFound, objectstore.ErrNoBucket, objectstore.ErrDenied, objectstore.ErrArchived,
+	objectstore.ErrWrongRegion, objectstore.ErrClockSkew, objectstore.ErrUnsupported, objectstore.ErrTooLarge,
+}
+
 func explainReading(err error) error {
 	switch {
 	case errors.Is(err, objectstore.ErrCorrupt):
 		return fmt.Errorf("%w: try a mirror, a snapshot or an earlier time", err)
-	case errors.As(err, new(*fs.PathError)): // advice on the store would not fit a full local disk
-		return err
+	case isAny(err, readFailures...):
+		return buckets.Advised(err)
 	}
-	return buckets.Advised(err)
+	return err
 }
 
 // Timeline returns the window and the writes of a volume's history, and no cost. The window ends at

@@ -97,7 +97,7 @@ var idComment = regexp.MustCompile(`^\s*ID ([0-9a-fA-F]{16}[0-9a-zA-Z+/]*)`)
 // parse reads one key a line, in hexadecimal or base64. "#" begins a comment. A key must match
 // the ID in its comment, because a mistyped key would wrap data keys that no backup can unwrap.
 func parse(text []byte) (keys []volumelog.MasterKey, err error) {
-	const advice = `create one with "isergate key generate"`
+	const advice = `use the site's master key, or for a new site create one with "isergate key generate"`
 	for i, line := range strings.Split(string(text), "\n") {
 		if strings.Contains(line, "\x00") {
 			return nil, fmt.Errorf("line %d is UTF-16 or binary: save the whole file as UTF-8 text", i+1)

@@ -193,6 +193,11 @@ func TestExportFromABucket(t *testing.T) {
 	refuses("snapshot list", "db@absent", "-")
 	refuses("in the future", "db", dir+"/new", "--at", "2999-01-01 00:00")
 	refuses("volume history", "db", dir+"/new", "--from", mirror, "--at", "2h ago")
+	for _, mistake := range [][]string{{dir + "/absent/new"}, {dir + "/new", "--at", "2999-01-01 00:00"}} {
+		if r := read(append([]string{"volume", "export", "db"}, mistake...)...); r.code == exitOK || strings.Contains(r.stderr, "endpoint") {
+			t.Errorf("%q must fail without advice on the store: %+v", mistake, r)
+		}
+	}
 	g.fails(exitUsage, "needs --from", "volume", "export", "db", dir+"/new", "--key-file", g.dir+"/keys")
 	limited := execute(t, g.env, "sh", append([]string{"-c", `ulimit -f 100; exec "$@"`, "sh", binary, "volume", "export", "db", dir + "/full"}, from...)...)
 	if left, _ := filepath.Glob(dir + "/full*"); limited.code != exitFailed || len(left) > 0 {
