@@ -129,7 +129,7 @@ func (s *site) removeStore(ctx context.Context, dir *directory) error {
 	if s.store == nil {
 		return nil
 	}
-	fmt.Fprintf(s.Out, "\nRemoving %s, after about %s...\n", s.store, s.used.traffic)
+	fmt.Fprintf(s.Out, "\nRemoving %s, after about %s. If you interrupt this, the next run here finishes it.\n", s.store, s.used.traffic)
 	if err := s.store.remove(ctx); err != nil {
 		return fmt.Errorf("cannot remove %s: %w\ndelete it with your store's tools, or run the same command here again", s.store, err)
 	}
