@@ -176,14 +176,20 @@ func (l *siteLab) loadThroughOutage() {
 	l.underLoad(5, "256MiB", func() {
 		end := time.After(10 * time.Minute)
 		l.store.Kill()
-		full := func() bool {
+		full := func() bool { // the journal can be full before any volume has used up its budget
 			var volumes []api.Volume
 			l.ask("gw1", &volumes, "volume", "list")
-			return !slices.ContainsFunc(volumes, func(v api.Volume) bool { return v.Name != "db" && v.DirtyBytes < v.DirtyBudgetBytes-2<<20 })
+			var dirty int64
+			for _, v := range volumes {
+				if dirty += v.DirtyBytes; v.Name != "db" && v.ContractMet {
+					return false
+				}
+			}
+			return dirty > 384<<20
 		}
 		for limit := time.Now().Add(labLimit); !full(); time.Sleep(5 * time.Second) {
 			if time.Now().After(limit) {
-				l.t.Fatal("the host does not use up the dirty budgets")
+				l.t.Fatalf("the host's writes do not block:\n%s", l.run("gw1", "isergate volume list"))
 			}
 		}
 		l.t.Log(l.run("gw1", "isergate volume list"))
