@@ -90,21 +90,26 @@ func (t simTurn) checkUploaded(c *modelCopy) {
 	}
 }
 
+func exportDisk(ctx context.Context, client *api.Client, c *modelCopy, suffix string) (got modelImage, err error) {
+	err = client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
+		return diskimage.Each(ctx, disk, func(chunk diskimage.Chunk) error {
+			for off := chunk.Offset; off < min(chunk.End(), int64(len(got))*ModelBlock); off += ModelBlock {
+				got[off/ModelBlock] = stampOf(chunk.Data[off-chunk.Offset:])
+			}
+			return nil
+		})
+	})
+	endPass(ctx, client, c.id, err)
+	return got, err
+}
+
 // checkDisk reads a volume or snapshot through its gateway.
 func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
 	twoNodesOut := len(c.site.drained) > 0 && c.site.impaired()
 	excused := c.mayFail() || len(c.site.outages) > 0 || twoNodesOut
 	err := s.persist(c.site, Either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) (err error) {
-		defer func() { endPass(ctx, client, c.id, err) }()
-		return client.ExportImage(ctx, c.id+suffix, func(disk diskimage.Source) error {
-			got = modelImage{}
-			return diskimage.Each(ctx, disk, func(chunk diskimage.Chunk) error {
-				for off := chunk.Offset; off < min(chunk.End(), int64(len(got))*ModelBlock); off += ModelBlock {
-					got[off/ModelBlock] = stampOf(chunk.Data[off-chunk.Offset:])
-				}
-				return nil
-			})
-		})
+		got, err = exportDisk(ctx, client, c, suffix)
+		return err
 	})
 	switch {
 	case err != nil && !excused && !c.mayFail():

@@ -54,6 +54,7 @@ func snapshotActions() []simAction {
 		}},
 		{"rollbackVolume", themeSnapshots, when(simTurn.hasPast, 0.6, 0), simTurn.rollBackVolume},
 		{"revertVolume", themeSnapshots, atLevel6(when(simTurn.hasPast, 1.5, 0)), simTurn.revertVolume},
+		{"holdPast", themeSnapshots, when(simTurn.mayExportPast, 1, 0), simTurn.exportPast},
 		{"createSchedule", themeSettings, constantly(0.5), func(t simTurn) {
 			spec := api.ScheduleSpec{Name: "often", Volumes: []string{t.c.id}, EverySeconds: 60, Keep: 1}
 			if spec.Select = oneOf(t.simulation, nil, &api.VolumeSelection{Prefix: "vol"}, &api.VolumeSelection{ExcludeLabels: []string{"team"}}); spec.Select != nil {
@@ -112,4 +113,23 @@ func (t simTurn) rollBackVolume() {
 	} else if !WasRefused(err) {
 		t.c.change(err == nil, func(modelImage) modelImages { return content })
 	}
+}
+
+func (t simTurn) mayExportPast() bool { return t.seed >= firstSlowSeed && len(t.c.past) > 0 }
+
+// exportPast reads a time in the history through a temporary snapshot, as "volume export --at" does.
+func (t simTurn) exportPast() {
+	moment := oneOf(t.simulation, t.c.past...)
+	var got modelImage
+	err := t.api.HoldPast(t.ctx, t.c.id, moment.at, func(held api.Snapshot) (err error) {
+		got, err = exportDisk(t.ctx, t.api, t.c, "@"+held.Name)
+		return err
+	})
+	if !t.did(err, moment.at) {
+		return
+	}
+	if !moment.content.has(got) {
+		t.failf("%s reads %v at %s, want %v", t.c, got, moment.at, moment.content)
+	}
+	t.counts["check: a past time exports right"]++
 }
