@@ -45,8 +45,12 @@ func checkRetention(ctx context.Context, c store) []Finding {
 	default:
 		f.Result, f.Detail = OK, cmp.Or(f.Detail, "no versioning, object lock, expiry or archiving found")
 	}
+	found := []Finding{f}
 	if r.Versioned {
-		return []Finding{f, checkRestore(ctx, b, r), checkVersions(ctx, b, c)}
+		found = append(found, checkRestore(ctx, b, r), checkVersions(ctx, b, c))
 	}
-	return []Finding{f}
+	if r.LockDays > 0 {
+		found = append(found, checkLocks(ctx, b, r, c))
+	}
+	return found
 }

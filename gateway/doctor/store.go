@@ -26,8 +26,17 @@ import (
 type store struct {
 	url          string
 	singleWriter bool
+	extendLocks  bool
 	upload       objectstore.UploadOptions
 	keys         *objectstore.Credentials // nil: those of the environment
+}
+
+// whoseKey ends a finding about a key's permissions. The shell's key need not be the gateway's.
+func (c store) whoseKey() string {
+	if c.keys != nil {
+		return ""
+	}
+	return " (tried with the credentials given to this command: make sure that they are the gateway's)"
 }
 
 // ProbeBucket checks the bucket of new volumes: the configured one, or the mirror that has replaced
@@ -44,6 +53,7 @@ func ProbeBucketWith(ctx context.Context, c config.Bucket, mirrors []catalog.Mir
 	if home != location.String() {
 		s = store{url: home}
 	}
+	s.extendLocks = c.ExtendLocks
 	s.keys = cmp.Or(buckets.Credentials(site.MirrorAt(home)), key)
 	if s.upload == (objectstore.UploadOptions{}) {
 		s.upload = buckets.Upload(site.MirrorAt(home))

@@ -13,9 +13,7 @@ const usePolicy = `; "isergate bucket policy URL" prints the whole policy`
 // checkVersions finds out whether the key can destroy the old versions of a bucket, and can restore from them.
 func checkVersions(ctx context.Context, b objectstore.Bucket, c store) Finding {
 	f := judgeVersions(objectstore.ProbeVersions(ctx, b))
-	if c.keys == nil { // the shell's key need not be the gateway's
-		f.Detail += " (tried with the credentials given to this command: make sure that they are the gateway's)"
-	}
+	f.Detail += c.whoseKey()
 	return f
 }
 

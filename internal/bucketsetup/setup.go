@@ -45,6 +45,7 @@ const (
 	ListVersions  = "listing versions"
 	ReadVersions  = "reading versions"
 	ReadLocks     = "reading locks"
+	ExtendLocks   = "extending locks"
 	DeleteVersion = "deleting versions"
 )
 
@@ -69,7 +70,7 @@ var permissions = []permission{
 	{action: "s3:DeleteObject"},
 	{action: "s3:GetObjectVersion", use: ReadVersions, from: Versioned, reader: true},
 	{action: "s3:GetObjectRetention", use: ReadLocks, from: Versioned},
-	{action: "s3:PutObjectRetention", from: Locked},
+	{action: "s3:PutObjectRetention", use: ExtendLocks, from: Locked},
 	{action: "s3:DeleteObjectVersion", use: DeleteVersion, denied: true}, // on MinIO, s3:DeleteObject includes it
 }
 

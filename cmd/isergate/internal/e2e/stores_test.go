@@ -121,6 +121,13 @@ func (s realStore) theft(layout string) {
 	if regexp.MustCompile(`(?m)^(retention|restore|versions) +[^o ]`).MatchString(doctor) {
 		t.Errorf("doctor finds fault with the guide's bucket:\n%s", doctor)
 	}
+	if extends {
+		mentions(t, doctor, "this key can extend locks")
+		g.env = s.createKey("no-extension", layout, fmt.Sprintf("isergate bucket policy '%s' --layout versioned", url)).Env()
+		mentions(t, g.try("doctor", "--config", g.args[2]).stdout, "this key cannot extend locks", "allow s3:PutObjectRetention")
+	} else if layout == "locked" {
+		mentions(t, doctor, "ends 20 days after its upload")
+	}
 	g.env = s.Env()
 	mentions(t, g.try("doctor", "--config", g.args[2]).stdout, "this key can delete old versions")
 	g.env = key.Env()

@@ -160,7 +160,7 @@ func (r *run) probeBucket(ctx context.Context) (usable bool) {
 			return "", err
 		}
 		r.report.Checks = slices.DeleteFunc(r.report.Checks, func(f doctor.Finding) bool {
-			return slices.Contains([]string{"bucket", "retention", "versions"}, f.Check)
+			return slices.Contains([]string{"bucket", "retention", "restore", "versions", "locks"}, f.Check)
 		})
 		var bucket api.BucketCheck
 		for _, c := range probe.Checks {
