@@ -289,7 +289,11 @@ func Advice(err error) string {
 	case ClassNotFound:
 		return "The object is not in the bucket: check the prefix in the bucket URL, and that endpoint= does not include the bucket name."
 	case ClassDenied:
-		return "The store refused the credentials or denied permission: check the AWS credential chain (environment, profile, role) and the policy for GetObject, PutObject, DeleteObject and ListBucket; the gateway keeps trying."
+		actions := "GetObject, PutObject, DeleteObject and ListBucket"
+		if failedRead(err) { // the key may be meant for reading only
+			actions = "GetObject and ListBucket"
+		}
+		return "The store refused the credentials or denied permission: check the AWS credential chain (environment, profile, role) and the policy for " + actions + "; the gateway keeps trying."
 	case ClassCorrupt:
 		return "The store returned corrupt data: check its disks, and restore the object from a replica or a version."
 	case ClassFull:

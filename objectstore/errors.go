@@ -73,6 +73,12 @@ func fail(op Op, key string, sentinel, cause error) error {
 	return &opError{op: op, key: key, sentinel: sentinel, cause: cause}
 }
 
+// failedRead reports whether err is the failure of a read or a listing.
+func failedRead(err error) bool {
+	var e *opError
+	return errors.As(err, &e) && (e.op == OpGet || e.op == OpGetRange || e.op == OpHead || e.op == OpList)
+}
+
 func (e *opError) Error() string {
 	var b strings.Builder
 	b.WriteString("objectstore: ")
