@@ -159,7 +159,13 @@ func (c *cli) exportPast(ctx context.Context, node *api.Client, name, path strin
 	err = node.HoldPast(ctx, v.UUID, *at, func(s api.Snapshot) error {
 		stop()
 		result.AsOf = s.Created
-		return c.exportFull(ctx, node, name+"@"+s.Name, path, f)
+		c.announceVolume(ctx, node, name, "up to", snapshotBytes)
+		origin := diskimage.Origin{Name: name} // the snapshot will be gone, so no later export can build on it
+		err := c.writeFull(ctx, node, name+"@"+s.UUID, path, f.format, origin)
+		if err == nil && path != "-" && f.format == diskimage.Raw {
+			c.recordExport(ctx, name, path, origin)
+		}
+		return err
 	})
 	return result, err
 }
@@ -223,17 +229,10 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 	} else if f.format == diskimage.Qcow2 {
 		return err
 	}
-	if err := diskimage.CheckReplace(path, f.format, origin.SnapshotUUID); err != nil && path != "-" {
-		return api.Errorf(api.CodeConflict, "%w", err)
-	}
 	if f.format == diskimage.Qcow2 {
-		return node.ExportPieces(ctx, exact, func(p diskimage.Pieces) error {
-			report, stop := c.imageMeter("export "+name, finishingQcow2, p.Size)
-			defer stop()
-			return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteQcow2(ctx, path, origin)
-		})
+		return c.writeFull(ctx, node, exact, path, f.format, origin)
 	}
-	if err := c.exportImage(ctx, node, name, path); err != nil || path == "-" {
+	if err := c.writeFull(ctx, node, name, path, f.format, origin); err != nil || path == "-" {
 		return err
 	}
 	if isSnapshot {
@@ -243,6 +242,22 @@ func (c *cli) exportFull(ctx context.Context, node *api.Client, name, path strin
 	}
 	c.recordExport(ctx, name, path, origin)
 	return nil
+}
+
+// writeFull writes the disk that the gateway knows as source. Progress shows the name of origin.
+func (c *cli) writeFull(ctx context.Context, node *api.Client, source, path, format string, origin diskimage.Origin) error {
+	if err := diskimage.CheckReplace(path, format, origin.SnapshotUUID); err != nil && path != "-" {
+		return api.Errorf(api.CodeConflict, "%w", err)
+	}
+	what := "export " + origin.Name
+	if format == diskimage.Raw {
+		return c.exportImage(ctx, node, what, source, path)
+	}
+	return node.ExportPieces(ctx, source, func(p diskimage.Pieces) error {
+		report, stop := c.imageMeter(what, finishingQcow2, p.Size)
+		defer stop()
+		return p.WithProgress(func(done int64) { report(done, p.Size) }).WriteQcow2(ctx, path, origin)
+	})
 }
 
 func (c *cli) recordExport(ctx context.Context, name, path string, origin diskimage.Origin) {
@@ -335,8 +350,8 @@ func (c *cli) verifyBacking(ctx context.Context, backing *diskimage.Backing, s a
 }
 
 // exportImage lets the gateway choose the order for a file, which suits a fragmented volume.
-func (c *cli) exportImage(ctx context.Context, node *api.Client, name, path string) error {
-	what, remains := "export "+name, "syncing the file"
+func (c *cli) exportImage(ctx context.Context, node *api.Client, what, name, path string) error {
+	const remains = "syncing the file"
 	if began := false; path != "-" {
 		err := node.ExportPieces(ctx, name, func(p diskimage.Pieces) error {
 			began = true

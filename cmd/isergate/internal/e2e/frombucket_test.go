@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"bufio"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -29,6 +31,7 @@ import (
 type readOnlyStore struct {
 	*httptest.Server
 	writes, missing atomic.Int64
+	denied          atomic.Pointer[string] // a part of the URLs that may not even be read
 
 	mu     sync.Mutex
 	onData func() // runs before the next read of payload, while the others wait
@@ -40,6 +43,10 @@ func newReadOnlyStore(t *testing.T, endpoint string) *readOnlyStore {
 	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet && r.Method != http.MethodHead {
 			s.writes.Add(1)
+			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
+			return
+		}
+		if part := s.denied.Load(); part != nil && strings.Contains(r.RequestURI, *part) {
 			http.Error(w, "<Error><Code>AccessDenied</Code></Error>", http.StatusForbidden)
 			return
 		}
@@ -183,7 +190,25 @@ func TestExportFromABucket(t *testing.T) {
 	if fileText(t, dir+"/site") != string(then) {
 		t.Error("the site's export of a past time differs")
 	}
+	g.run("volume", "export", "db", dir+"/site.qcow2", "--format", "qcow2", past)
+	if line := firstProgress(t, g, "volume", "export", "db", "-", past); !strings.HasPrefix(line, "export db: ") {
+		t.Errorf("the progress is %q", line)
+	}
+	if strings.Contains(fileText(t, dir+"/site.qcow2"), "@at:") {
+		t.Error("the image names the temporary snapshot")
+	}
 	await(t, "the temporary snapshot is gone", func() bool { return len(g.snapshots("db")) == 2 })
+
+	for _, part := range []string{"/", "/locked/site/", "/log/"} {
+		store.denied.Store(&part)
+		for _, command := range []string{"volume export db " + dir + "/new", "volume list", "snapshot list db", "volume history db"} {
+			r := execute(t, g.env, binary, append(strings.Fields(command), from[:2]...)...)
+			if r.code == exitOK || strings.Count(r.stderr, "GetObject and ListBucket") != 1 || strings.Contains(r.stderr, "PutObject") {
+				t.Errorf("%s without access to %s: %+v", command, part, r)
+			}
+		}
+	}
+	store.denied.Store(nil)
 
 	other, _ := newMasterKey(t)
 	refuses("needs master key", "db", dir+"/new", "--key-file", g.putFile("other", other))
@@ -233,6 +258,24 @@ func TestExportFromABucket(t *testing.T) {
 	if n := store.writes.Load(); n > 0 {
 		t.Errorf("the commands have tried %d writes", n)
 	}
+}
+
+// firstProgress runs an export whose output nobody reads, and returns the first progress of the copy.
+func firstProgress(t *testing.T, g *gatewayProcess, args ...string) string {
+	cmd := exec.CommandContext(t.Context(), binary, append(args, "--api", g.api())...)
+	_, errOut := cmd.StdoutPipe()
+	stderr, err := cmd.StderrPipe()
+	if err := errors.Join(errOut, err, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+	lines := bufio.NewScanner(stderr)
+	for lines.Scan() {
+		if line := lines.Text(); strings.HasPrefix(line, "export ") && !strings.Contains(line, "finding that state") {
+			return line
+		}
+	}
+	return ""
 }
 
 func fileExists(path string) bool {
