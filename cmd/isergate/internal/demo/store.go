@@ -111,7 +111,11 @@ func (s *store) adjoins(other *store) bool {
 func (s *store) announcement() string {
 	text := fmt.Sprintf("The demo writes only below this new prefix, and removes it when it stops:\n  %s\n", s)
 	text += fmt.Sprintf("It stops by itself after %d MiB of uploads, %d MiB of downloads or %d requests.", storeLimit.uploaded/mib, storeLimit.downloaded/mib, storeLimit.requests)
-	if terms := storeterms.OfBucket(s.url()); terms.EgressPerGiB+terms.PutPerThousand > 0 || s.retention.MinAge > 0 {
+	terms := storeterms.OfBucket(s.url())
+	if terms.Sources == nil { // the nodes' default prices follow the same rule
+		text += fmt.Sprintf("\nThere are no built-in prices for %s, so the demo's estimates assume those of Amazon S3."+
+			"\nAt those prices, the limits would cost about USD %.2f.", terms.Name, s.price(storeterms.Amazon))
+	} else if terms.EgressPerGiB+terms.PutPerThousand > 0 || s.retention.MinAge > 0 {
 		text += fmt.Sprintf("\nThat may cost about USD %.2f, at the built-in prices for %s.", s.price(terms), terms.Name)
 	}
 	return text + "\n" + s.remains() + "If the demo is killed, the prefix stays until you run the same command here again.\n\n"

@@ -72,3 +72,12 @@ func TestAnnouncementNamesThePriceAndWhatStays(t *testing.T) {
 		t.Error(text)
 	}
 }
+
+func TestAnnouncementSaysWhenPricesAreAssumed(t *testing.T) {
+	for endpoint, assumed := range map[string]bool{"http://127.0.0.1:1": true, "https://s3.example.com": true, "https://s3.amazonaws.com": false} {
+		text := leftBehind("s3://bucket/" + prefixStem + "abcdefgh2345?endpoint=" + endpoint).announcement()
+		if strings.Contains(text, "assume those of Amazon S3") != assumed || !strings.Contains(text, "USD 0.20") {
+			t.Error(text)
+		}
+	}
+}
