@@ -288,6 +288,9 @@ func (o *Options) fail(w http.ResponseWriter, r *http.Request, p Principal, err 
 	if e.Code == CodeInternal {
 		level = slog.LevelError
 	}
+	if e.Code == CodeInvalid && r.ContentLength != 0 { // the message may quote a secret from the wrong field
+		err = errors.New("invalid request; only the caller was told the details")
+	}
 	o.Logger.Log(r.Context(), level, "admin request failed", "method", r.Method, "path", r.URL.Path, "principal", p.Name, "remote", r.RemoteAddr, "code", string(e.Code), "err", err)
 	writeError(w, e)
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"maps"
 	"net/http"
 	"regexp"
 )
@@ -90,20 +89,32 @@ type SettingsCheck struct {
 // secretSetting is generous, because a refused request may have a mistyped key.
 var secretSetting = regexp.MustCompile(`(?i)url|://|secret|pass|token|key`)
 
-// forAudit returns the request without the values that may be secrets.
+// settingName matches what can be a key, unlike a URL or a token that was given in place of one.
+var settingName = regexp.MustCompile(`^(s3_key|[a-z_.]{1,40})$`)
+
+// forAudit returns the request without the keys and values that may be secrets.
 func (r ChangeSettings) forAudit() ChangeSettings {
-	set := map[string]string{}
-	maps.Copy(set, r.Set)
-	if r.S3Key != nil {
-		set["s3_key"] = ""
-	}
-	for key, value := range set {
-		if secretSetting.MatchString(key + value) {
-			set[key] = "[redacted]"
+	const redacted = "[redacted]"
+	out := r
+	out.Set, out.Unset, out.S3Key = map[string]string{}, nil, nil
+	for key, value := range r.Set {
+		if !settingName.MatchString(key) {
+			key, value = redacted, redacted
+		} else if secretSetting.MatchString(key + value) {
+			value = redacted
 		}
+		out.Set[key] = value
 	}
-	r.Set, r.S3Key = set, nil
-	return r
+	for _, key := range r.Unset {
+		if !settingName.MatchString(key) {
+			key = redacted
+		}
+		out.Unset = append(out.Unset, key)
+	}
+	if r.S3Key != nil {
+		out.Set["s3_key"] = redacted
+	}
+	return out
 }
 
 // Settings implements SettingsService.
