@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,11 +28,19 @@ func TestRefusedSettingsChangeNothing(t *testing.T) {
 			"webhook.url=": "is empty", "webhook.url=alerts": "not an HTTP URL", "open=yes": "every initiator", "cache.journal=1MiB": "outside",
 			"cache.read_cache=64TiB": "disk space", "cache.arena=1TiB": "would need", "s3_key=x": "--s3-credentials",
 			"cost.storage_per_gib=23": "per TB", "cost.egres_per_gib=1": "cost.egress_per_gib",
+			"cost.put_per_thousand=4.5": "per million", "cost.get_per_thousand=0.36": "per million",
+			"cost.mirrors={far: {storage_per_gib: 6.95}}": "far.storage_per_gib: 6.95", "cost.mirrors={far: {get_per_thousand: 0.4}}": "per million",
+			"scrub.read_period=365s": "365d", "scrub.interval=1s": "1d", "scrub.recovery_interval=7s": "7d",
+			"gc.min_age=90s": "90d", "gc.keep_tombstones=60s": "60d",
 			"log.level=" + strings.Repeat("x", 5000): "at most 4096",
 		} {
 			WantRefusal(t, ErrorOf(s.Client().ChangeSettings(t.Context(), Setting("deletion_delay=1d", assignment))), refusal)
 		}
-		r := Setting("deletion_delay=6m")
+		WantRefusal(t, ErrorOf(s.Client().ChangeSettings(t.Context(), Setting("deletion_delay=7s"))), "7d")
+		r := Setting("deletion_delay=0s", "scrub.interval=6h", "cost.put_per_thousand=0.05", "cost.mirrors={far: {egress_per_gib: 0.12}}")
+		r.DryRun = true
+		WantText(t, s.MustChange(r).Warnings, `no mirror "far"`)
+		r = Setting("deletion_delay=6m")
 		r.Force, r.DryRun = true, true
 		s.MustChange(r)
 		s.WantSetting("deletion_delay", "default ")
@@ -58,6 +67,13 @@ func TestTokenCannotLiftOrRevealASetting(t *testing.T) {
 		s.WantSetting("cost.egress_per_gib", "site 0")
 		if got, _ := n.Gateway().Current().Webhook.Token(); got != "hidden-bearer" {
 			t.Errorf("the bearer token is %q", got)
+		}
+		viewer := s.NewToken(api.CreateAccessToken{Name: "viewer", Role: api.RoleViewer})
+		const hook = "http://127.0.0.1:1/hidden-path"
+		for _, slip := range []api.ChangeSettings{Setting(hook + "?wait=true"), Setting("hidden-base64=="), Setting("webhook.format=" + hook), {Unset: []string{hook}}} {
+			if ErrorOf(s.Client().ChangeSettings(t.Context(), slip)) == nil || n.AsToken(viewer, "PATCH", "/v1/settings", slip).Code != http.StatusForbidden {
+				t.Errorf("%+v was not refused", slip)
+			}
 		}
 		seen := ""
 		for _, path := range []string{"settings", "node/settings", "node/config", "overview", "events", "audit"} {
@@ -165,7 +181,7 @@ func TestSettingsSurviveFoundingJoiningAndCrashes(t *testing.T) {
 		s.MustChange(Setting("deletion_delay=1d"))
 		joiner, small := s.AddNode(), s.AddNode()
 		NoError(t, joiner.Start())
-		for _, own := range []string{"deletion_delay=1s", "log.level=error"} {
+		for _, own := range []string{"deletion_delay=1h", "log.level=error"} {
 			NoError(t, ErrorOf(joiner.Client.ChangeSettings(t.Context(), Setting(own))))
 		}
 		NoError(t, s.Start())
@@ -176,14 +192,14 @@ func TestSettingsSurviveFoundingJoiningAndCrashes(t *testing.T) {
 		var changes sync.WaitGroup
 		keys := []string{"cost.egress_per_gib", "cost.storage_per_gib", "cost.get_per_thousand"}
 		for i, n := range s.Nodes {
-			changes.Go(func() { _, _ = n.Client.ChangeSettings(t.Context(), Setting(keys[i]+"=1")) })
+			changes.Go(func() { _, _ = n.Client.ChangeSettings(t.Context(), Setting(keys[i]+"=0.1")) })
 		}
 		changes.Wait()
 		s.Crash()
 		NoError(t, small.Start()) // without quorum
 		time.Sleep(10 * time.Second)
 		for _, key := range keys {
-			s.WantSetting(key, "site 1")
+			s.WantSetting(key, "site 0.1")
 		}
 		MustFailBecause(t, ErrorOf(small.Client.ChangeSettings(t.Context(), Setting("deletion_delay=1h"))), api.ReasonNoQuorum, "quorum")
 

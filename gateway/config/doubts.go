@@ -15,6 +15,9 @@ var longDurations = []string{
 	"deletion_delay", "gc.min_age", "gc.keep_tombstones", "scrub.interval", "scrub.read_period", "scrub.recovery_interval",
 }
 
+// IsLongDuration reports whether the value of a key is usually days or longer.
+func IsLongDuration(key string) bool { return slices.Contains(longDurations, key) }
+
 // RateWarning returns a warning if text has a rate, such as "100Mb/s", that may be meant as bits,
 // and otherwise "".
 func RateWarning(text string) string {
@@ -40,7 +43,7 @@ func (p *parser) warnOfBits(key string, node *yaml.Node) {
 }
 
 func (p *parser) warnOfMonths(key string, node *yaml.Node) {
-	if slices.Contains(longDurations, key) {
+	if IsLongDuration(key) {
 		p.warn(key, units.MonthsWarning(node.Value))
 	}
 }

@@ -3,7 +3,6 @@ package configure
 import (
 	"context"
 	"fmt"
-	"maps"
 	"os"
 	"reflect"
 	"slices"
@@ -40,6 +39,9 @@ func (a *Service) CheckSettings(ctx context.Context, r api.ChangeSettings) (out 
 			out.Warnings = append(out.Warnings, fmt.Sprintf("the node keeps its own %s, because %s", key, why))
 		}
 	}
+	if _, changed := r.Set["cost.mirrors"]; changed {
+		out.Warnings = append(out.Warnings, unknownMirrors(next.Config.Cost, a.Catalog.State())...)
+	}
 	_, newToken := r.Set[config.WebhookToken]
 	if hook := next.Config.Webhook; hook.URL != "" && hook.URL != was.Config.Webhook.URL && !newToken {
 		if token, _ := hook.Token(); token != "" {
@@ -66,27 +68,6 @@ func added(was, next []string) (texts []string) {
 		}
 	}
 	return texts
-}
-
-// doubts lists what is valid, but probably a mistake.
-func doubts(r *sitesettings.Resolved) []string {
-	all := append(slices.Clone(r.Config.Warnings()), r.Config.MemoryWarning())
-	for _, key := range slices.Sorted(maps.Keys(r.Applied)) {
-		if r.Applied[key] == "" { // as from a shell variable that is not set
-			all = append(all, key+": the value is empty, which selects the default in place of the nodes' files")
-		}
-	}
-	if c := r.Config.Cost; slices.Contains([]string{"USD", "EUR", "GBP", "CHF"}, c.Currency) {
-		for key, price := range map[string]*float64{"cost.storage_per_gib": c.StoragePerGiB, "cost.egress_per_gib": c.EgressPerGiB} {
-			if *price > 1 {
-				all = append(all, fmt.Sprintf("%s: %g %s looks like a price per TB: divide it by 1,000", key, *price, c.Currency))
-			}
-		}
-	}
-	if r.Config.Open {
-		all = append(all, "open: every initiator could read and write every mapped volume")
-	}
-	return all
 }
 
 // checkMachine refuses growth for which this machine has no room.
