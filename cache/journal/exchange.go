@@ -113,10 +113,15 @@ func (j *Journal) openSpare(slot int, path string) (*segment, error) {
 	return j.openFile(slot, path)
 }
 
+// listOwn lists the directory without the pool's files, which may be tens of thousands.
+func (j *Journal) listOwn() ([]vfs.Info, error) {
+	return vfs.ReadDirFunc(j.opts.FS, j.opts.Dir, func(name string) bool { return !strings.HasPrefix(name, PoolPrefix) })
+}
+
 // finishSwaps lists the directory, after completing or undoing a swap that a crash has interrupted.
 func (j *Journal) finishSwaps() ([]vfs.Info, error) {
 	fsys, dir := j.opts.FS, j.opts.Dir
-	infos, err := fsys.ReadDir(dir)
+	infos, err := j.listOwn()
 	for _, info := range infos {
 		slot, incoming := strings.CutSuffix(info.Name, incomingSuffix)
 		if !incoming || !isSlotName(slot) {

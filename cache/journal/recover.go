@@ -120,7 +120,7 @@ func (r *recovery) openSlots() (leftovers []string, err error) {
 			leftovers = append(leftovers, filepath.Join(j.opts.Dir, info.Name))
 			continue
 		}
-		if r.noteSpillName(info.Name) || strings.HasPrefix(info.Name, PoolPrefix) {
+		if r.noteSpillName(info.Name) {
 			continue
 		}
 		if info.Dir || !isSlotName(info.Name) {

@@ -266,7 +266,7 @@ func (j *Journal) sweepSpill(listed []*spillFile) {
 	for _, f := range listed {
 		keep[f.Number] = true
 	}
-	infos, err := j.opts.FS.ReadDir(j.opts.Dir)
+	infos, err := j.listOwn()
 	for _, info := range infos {
 		if number, ok := spillNumber(info.Name); ok && !keep[number] {
 			err = errors.Join(err, j.opts.FS.Remove(j.spillPath(number)))

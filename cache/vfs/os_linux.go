@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -47,14 +48,25 @@ func (osFS) Rename(oldName, newName string) error {
 	return os.Rename(oldName, newName)
 }
 
-func (osFS) ReadDir(dir string) ([]Info, error) {
-	entries, err := os.ReadDir(dir)
+func (o osFS) ReadDir(dir string) ([]Info, error) {
+	return o.readDirFunc(dir, func(string) bool { return true })
+}
+
+func (osFS) readDirFunc(dir string, keep func(string) bool) ([]Info, error) {
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY, 0)
 	if err != nil {
 		return nil, err
 	}
-	infos := make([]Info, 0, len(entries))
-	for _, e := range entries {
-		st, err := e.Info()
+	defer f.Close() // it is only read
+	names, err := f.Readdirnames(0)
+	if err != nil {
+		return nil, err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !keep(name) })
+	slices.Sort(names)
+	infos := make([]Info, 0, len(names))
+	for _, name := range names {
+		st, err := os.Lstat(dir + "/" + name)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // removed meanwhile
 		}

@@ -21,6 +21,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"unsafe"
 )
@@ -68,6 +69,16 @@ type FS interface {
 	Stat(name string) (Info, error)
 	// Free returns the bytes that files below dir can still take.
 	Free(dir string) (int64, error)
+}
+
+// ReadDirFunc is FS.ReadDir for the names that keep accepts. It calls keep once for each name, in any
+// order. On a real file system, the other names cost no system call of their own.
+func ReadDirFunc(fsys FS, dir string, keep func(name string) bool) ([]Info, error) {
+	if o, ok := fsys.(osFS); ok {
+		return o.readDirFunc(dir, keep)
+	}
+	infos, err := fsys.ReadDir(dir)
+	return slices.DeleteFunc(infos, func(i Info) bool { return !keep(i.Name) }), err
 }
 
 // Info describes one name.
