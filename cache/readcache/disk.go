@@ -91,6 +91,7 @@ type Disk struct {
 
 	mu        sync.Mutex // guards what follows and the volumes; never held across I/O
 	index     index
+	load      *loading // nil once the index is complete
 	models    models
 	share     Share
 	byTag     map[uint64]volumeRef
@@ -113,25 +114,42 @@ type Disk struct {
 // the first. It shares the cache's metrics, ReserveBytes and OnMediaFailure, and is closed with the
 // cache. If size is 0 or the files are unusable, the Disk stores nothing. Call it at most once.
 func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
+	d, loaded := c.StartDisk(fs, path, size)
+	<-loaded
+	return d
+}
+
+// StartDisk is OpenDisk that loads the index in the background, and then closes loaded. Until then,
+// reads and counts see only a part of the index, and queued updates wait.
+func (c *Cache) StartDisk(fs vfs.FS, path string, size int64) (_ *Disk, loaded <-chan struct{}) {
+	done := make(chan struct{})
 	d := &Disk{
 		c: c, fs: fs, path: path, size: size, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]volumeRef{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
 		warnings: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 	defer c.disk.Store(d)
-	if d.maxSlots == 0 {
-		return d
+	if d.maxSlots > 0 {
+		if err := d.open(size); err != nil {
+			c.mediaFailed(fmt.Errorf("open %s: %w", path, err))
+		} else {
+			d.up.Store(true)
+			c.stats.mediaUp.Set(1)
+		}
 	}
-	if err := d.open(size); err != nil {
-		c.mediaFailed(fmt.Errorf("open %s: %w", path, err))
-		return d
+	if !d.Up() {
+		d.load = nil
+		close(done)
+		return d, done
 	}
-	d.up.Store(true)
-	c.stats.mediaUp.Set(1)
-	d.running.Go(d.writeLoop)
-	d.running.Go(d.writeBackLoop)
-	d.running.Go(d.writeFreshLoop)
-	return d
+	d.running.Go(func() {
+		d.loadAll()
+		d.running.Go(d.writeLoop)
+		d.running.Go(d.writeBackLoop)
+		d.running.Go(d.writeFreshLoop)
+		close(done)
+	})
+	return d, done
 }
 
 func (d *Disk) open(size int64) error {
@@ -169,10 +187,9 @@ func (d *Disk) open(size int64) error {
 	}
 	d.maxDirty = dirtyLimit()
 	d.dirty, d.fresh = newDirtySet(d.maxSlots, d.maxDirty/2), newDirtySet(d.maxSlots, maxFreshBlocks)
-	d.index.grow(slots)
+	d.load = &loading{slots: slots}
 	d.index.packed.limit = uint32(min(int64(d.maxSlots), d.c.o.MemoryBytes/memoryPerCell/packCells, 1<<27))
-	d.loadIndex()
-	return d.loadPacks()
+	return d.openPacks()
 }
 
 // fullPause is how long nothing is stored after a write has found the disk full.
@@ -225,7 +242,7 @@ func (d *Disk) Up() bool { return d.up.Load() }
 // DiskUsage describes the space of a Disk in bytes. It is zero for a disk that is not in use.
 type DiskUsage struct {
 	Capacity int64
-	Used     int64 // by lines that hold any data
+	Used     int64 // by lines that hold any data, or are not loaded yet
 	Pinned   int64 // reserved by pinned volumes
 	Hot      int64 // used by lines that scans cannot evict, other than warm ones
 	Warm     int64 // used by warm lines
@@ -241,7 +258,7 @@ func (d *Disk) Usage() DiskUsage {
 	x := &d.index
 	return DiskUsage{
 		Capacity: int64(d.maxSlots) * lineBytes,
-		Used:     int64(x.slots-x.lists[listFree].n) * lineBytes,
+		Used:     int64(d.slotsLocked()-x.lists[listFree].n) * lineBytes,
 		Pinned:   d.pinned * lineBytes,
 		Hot:      int64(x.lists[listProtected].n+x.lists[listPinned].n) * lineBytes,
 		Warm:     int64(x.lists[listWarm].n) * lineBytes,

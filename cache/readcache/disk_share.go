@@ -28,7 +28,7 @@ func (d *Disk) borrowed() int64 {
 func (d *Disk) Footprint() (bytes int64, evictions uint64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return fileBytes(d.index.slots), d.index.evicted
+	return fileBytes(d.slotsLocked()), d.index.evicted
 }
 
 // FreeBytes returns the space of the data file's free slots.

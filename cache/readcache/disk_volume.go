@@ -124,16 +124,21 @@ func (v *DiskVolume) eachLine(from, to uint64, visit func(s uint32, e *entry)) {
 	}
 }
 
-// Drop frees all lines of the volume. Queued writes still take effect.
+// Drop frees all lines of the volume. Queued writes still take effect, unless the index is loading.
 func (v *DiskVolume) Drop() {
-	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })
-	v.scanCells(v.d.index.clearCell)
-	raise(v.d.wake)
+	v.cancelWhileLoading()
+	v.d.whenLoaded(func() {
+		v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })
+		v.scanCells(v.d.index.clearCell)
+		raise(v.d.wake)
+	})
 }
 
 // Abandon ranks the volume's lines like Speculated ones, so they are evicted first unless they are read again.
 func (v *DiskVolume) Abandon() {
-	v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.move(s, listSpeculative) })
+	v.d.whenLoaded(func() {
+		v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.move(s, listSpeculative) })
+	})
 }
 
 // Protect makes the cached lines among n sectors from start on part of the hot set.
@@ -177,7 +182,7 @@ func (d *Disk) PinLimit() int64 {
 	slots := int64(d.maxSlots)
 	if free, err := d.fs.Free(filepath.Dir(d.path)); err == nil {
 		d.mu.Lock()
-		slots = min(slots, int64(d.index.slots)+slotsIn(min(free-d.c.o.ReserveBytes, d.size)+d.share.Borrowed))
+		slots = min(slots, int64(d.slotsLocked())+slotsIn(min(free-d.c.o.ReserveBytes, d.size)+d.share.Borrowed))
 		d.mu.Unlock()
 	}
 	return slots * 9 / 10 * lineBytes
@@ -200,7 +205,7 @@ func (v *DiskVolume) Pin(size int64) {
 	d.index.volumes[v.number] = v
 	d.mu.Unlock()
 	if lines > 0 {
-		v.scanCells(d.index.clearCell) // packs can be evicted
+		d.whenLoaded(func() { v.scanCells(d.index.clearCell) }) // packs can be evicted
 	}
 	if was > 0 && lines == 0 {
 		v.eachSlot(1, math.MaxUint32, func(s uint32, e *entry) {

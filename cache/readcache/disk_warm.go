@@ -33,12 +33,14 @@ func (v *DiskVolume) KeepWarm(start, n uint64) {
 // Demote makes the volume's hot lines warm.
 func (v *DiskVolume) Demote() {
 	x := &v.d.index
-	v.eachHot(listProtected, x.warm)
-	v.scanCells(func(c uint32) { x.packed.cell(c).reuse = 0 })
+	v.d.whenLoaded(func() {
+		v.eachHot(listProtected, x.warm)
+		v.scanCells(func(c uint32) { x.packed.cell(c).reuse = 0 })
+	})
 }
 
 // Promote makes the volume's warm lines hot.
-func (v *DiskVolume) Promote() { v.eachHot(listWarm, v.d.index.protect) }
+func (v *DiskVolume) Promote() { v.d.whenLoaded(func() { v.eachHot(listWarm, v.d.index.protect) }) }
 
 // Sweep lets scans evict the warm lines that have not been made or kept warm since the last Sweep.
 func (v *DiskVolume) Sweep() {

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/zeebo/xxh3"
+
+	"github.com/isergate/isergate/internal/fair"
 )
 
 // The index file lists the slots in order, 31 to a sector. It is updated in place and is only a
@@ -61,8 +63,9 @@ func (d *Disk) encodeSector(sector []byte, first uint32) {
 	le.PutUint64(sector[sumOffset:], indexSum(sector, first))
 }
 
-// decodeSector loads entries into free slots. It ignores a damaged sector or an unknown version.
-func (d *Disk) decodeSector(sector []byte, first uint32) {
+// decodeSector loads entries into free slots, which hashLoaded must then complete. It ignores a damaged
+// sector or an unknown version. holders caches the volumes by tag.
+func (d *Disk) decodeSector(sector []byte, first uint32, holders map[uint64]*DiskVolume) {
 	if le.Uint64(sector[sumOffset:]) != indexSum(sector, first) {
 		return
 	}
@@ -75,50 +78,79 @@ func (d *Disk) decodeSector(sector []byte, first uint32) {
 	}
 	x := &d.index
 	var v *DiskVolume
-	var entries [sectorEntries]entry
-	var chains [sectorEntries]uint32
-	for i := range entries {
-		e, record := &entries[i], sector[i*recordBytes:]
-		if le.Uint16(record[12:]) == 0 || first+uint32(i) > x.slots {
+	for s := first; s < first+sectorEntries && s <= x.slots; s++ {
+		record := sector[(s-first)*recordBytes:]
+		tag, blocks := le.Uint64(record), le.Uint16(record[12:])
+		if blocks == 0 {
 			continue
 		}
-		if tag := le.Uint64(record); v == nil || v.tag != tag {
-			v = d.volumeLocked(tag)
+		if v == nil || v.tag != tag {
+			v = holders[tag]
 		}
-		e.volume, e.line, e.blocks, e.list = v.number, le.Uint32(record[8:]), le.Uint16(record[12:]), listProbation+record[14]&1
-		chains[i], _ = x.hash(e.volume, e.line)
-	}
-	// Loading is bound by memory latency. Walking all hash chains in step first overlaps the waits.
-	for i, at := range chains {
-		chains[i] = x.buckets[at]
-	}
-	for range 3 {
-		for i, s := range chains {
-			chains[i] = x.entries[s].chain
+		if v == nil {
+			v = d.holderLocked(tag)
+			holders[tag] = v
 		}
+		x.entries[s].volume, x.entries[s].line = v.number, le.Uint32(record[8:])
+		x.move(s, listProbation+record[14]&1)
+		x.setBlocks(s, blocks)
 	}
-	for i, e := range entries {
-		// A line is listed twice if it moved and a crash preserved both entries.
-		if e.blocks != 0 && x.find(e.volume, e.line) == 0 {
-			x.assign(first+uint32(i), e.volume, e.line, e.list)
-			x.setBlocks(first+uint32(i), e.blocks)
+}
+
+// hashLoaded enters the lines of the last slots, from first on, in their hash chains. Loading is bound by
+// memory latency, and a short loop lets the processor overlap the waits.
+//
+// A line is listed twice if it moved and a crash preserved both entries. To save a search for each line,
+// the ghosts, which are unused until the first eviction, serve as a Bloom filter for each chain.
+func (x *index) hashLoaded(first uint32) {
+	var suspects []uint32
+	for s := first; s <= x.slots; s++ {
+		e := &x.entries[s]
+		if e.blocks == 0 {
+			continue
+		}
+		at, h := x.hash(e.volume, e.line)
+		marks := uint32(1)<<(h>>1&31) | 1<<(h>>6&31) | 1<<(h>>11&31)
+		if x.ghosts[at]&marks == marks {
+			suspects = append(suspects, s)
+		}
+		x.ghosts[at] |= marks
+		e.chain, x.buckets[at] = x.buckets[at], s
+	}
+	for _, s := range suspects {
+		e := &x.entries[s]
+		other := e.chain
+		for other != 0 && (x.entries[other].line != e.line || x.entries[other].volume != e.volume) {
+			other = x.entries[other].chain
+		}
+		if other != 0 {
+			x.setBlocks(s, 0)
 		}
 	}
 }
 
-// loadIndex reads the index file. Slots whose entries cannot be read stay free.
-func (d *Disk) loadIndex() {
-	x := &d.index
-	sectors := min(x.slots/sectorEntries+1, 2048)
-	buf := make([]byte, sectors*sectorBytes)
-	for at := uint32(0); at*sectorEntries < x.slots; at += sectors {
-		n, _ := d.indexFile.ReadAt(buf, int64(at)*sectorBytes)
+// loadIndex reads the index file, and gives the index so many slots. Those whose entries cannot be read
+// stay free.
+func (d *Disk) loadIndex(slots uint32) {
+	const stepPages = scanStep / pageEntries
+	x, buf := &d.index, make([]byte, stepPages*pageBytes)
+	var y fair.Yielder
+	for first := uint32(0); first < slots; first += stepPages * pageEntries {
+		n, _ := d.indexFile.ReadAt(buf, int64(first/pageEntries)*pageBytes)
+		d.mu.Lock()
+		changed, holders := len(x.changed), map[uint64]*DiskVolume{}
+		x.grow(min(first+stepPages*pageEntries, slots))
 		for i := range uint32(n / sectorBytes) {
-			d.decodeSector(buf[i*sectorBytes:][:sectorBytes], (at+i)*sectorEntries+1)
+			d.decodeSector(buf[i*sectorBytes:][:sectorBytes], first+i*sectorEntries+1, holders)
 		}
+		x.hashLoaded(first + 1)
+		for _, page := range x.changed[changed:] {
+			x.isChanged[page] = false
+		}
+		x.changed = x.changed[:changed]
+		d.mu.Unlock()
+		y.Step()
 	}
-	x.changed = nil
-	clear(x.isChanged)
 }
 
 // savedPerBatch is how many pages of the index, and records of packs, the writer saves after a batch,

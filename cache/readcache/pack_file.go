@@ -61,7 +61,7 @@ func (d *Disk) decodePack(record []byte, n uint32) (whole bool) {
 	k := x.packed.packs.at(n)
 	for i := range eachBit(used) {
 		b := record[i*cellBytes:]
-		v, line, block := d.volumeLocked(le.Uint64(b)), le.Uint32(b[8:]), uint32(b[12])
+		v, line, block := d.holderLocked(le.Uint64(b)), le.Uint32(b[8:]), uint32(b[12])
 		if block >= packCells || x.blocksOf(v, uint64(line))>>block&1 != 0 {
 			continue
 		}
@@ -73,8 +73,8 @@ func (d *Disk) decodePack(record []byte, n uint32) (whole bool) {
 	return k.used == used
 }
 
-// loadPacks reads the packs file, if there is one, after the index file.
-func (d *Disk) loadPacks() error {
+// openPacks opens the packs file, if there is one.
+func (d *Disk) openPacks() error {
 	f, err := d.fs.OpenFile(d.path+packsSuffix, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -82,11 +82,21 @@ func (d *Disk) loadPacks() error {
 		return err
 	}
 	d.packsFile = f
+	return nil
+}
+
+// loadPacks reads the packs file, after the index file.
+func (d *Disk) loadPacks() error {
+	f := d.packsFile
+	if f == nil {
+		return nil
+	}
 	p, record, size := &d.index.packed, d.scratch[:packBytes], int64(0)
 	for r := bufio.NewReaderSize(io.NewSectionReader(f, 0, int64(p.limit)*packBytes), lineBytes); ; size += packBytes {
 		if _, err := io.ReadFull(r, record); err != nil {
 			return f.Truncate(size)
 		}
+		d.mu.Lock()
 		n := p.add()
 		p.markChanged(n)
 		if d.decodePack(record, n) {
@@ -95,6 +105,7 @@ func (d *Disk) loadPacks() error {
 		if p.packs.at(n).slot == 0 {
 			p.unused = append(p.unused, n)
 		}
+		d.mu.Unlock()
 	}
 }
 
