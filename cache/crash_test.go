@@ -61,6 +61,7 @@ type history struct {
 
 	atObject LSN  // the highest that was acknowledged at `object`
 	degrades bool // on-unmet=degrade is in force, or was
+	unread   bool // compare checks only the LSN and the size
 }
 
 func (h *history) note(w *histWrite) {
@@ -140,6 +141,9 @@ func (h *history) compare(t *testing.T, v *Volume, survives Level) error {
 	defer func() {
 		h.writes = slices.DeleteFunc(h.writes, func(w *histWrite) bool { return w.lsn == 0 || w.lsn > lsn })
 	}()
+	if h.unread {
+		return nil
+	}
 	want := h.image(lsn, size)
 	for off := int64(0); off < int64(len(want)); off += 256 << 10 {
 		n := min(256<<10, int64(len(want))-off)
@@ -348,7 +352,16 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		count.fault("home maps lost", 1)
 		w.store = homemap.NewMem() // the home maps are gone; the bucket and the journal have it all
 	}
-	e := w.openWithReadCache(t, rng, count)
+	// Some lives write, and may end, while the read cache loads. Only the next life reads their data.
+	var load heldLoad
+	loadsUntil := 0 // operations
+	if !first && rng.IntN(3) == 0 {
+		count.fault("writes while the read cache loads", 1)
+		loadsUntil = 1 + rng.IntN(400)
+		load.hold(indexFiles[rng.IntN(len(indexFiles))])
+		defer time.AfterFunc(500*time.Millisecond, load.release).Stop() // uploads may wait for it
+	}
+	e := w.openWithReadCache(t, rng, count, load.hook)
 	count.fault("KiB replayed from spill files", int(e.journal.SpillBytes()>>10))
 	vs := make([]*Volume, len(hs))
 	for i, h := range hs {
@@ -368,7 +381,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		if err := vs[i].serving(); err != nil {
 			t.Fatal(err)
 		}
+		h.unread = loadsUntil > 0
 		h.check(t, vs[i], Local)
+		h.unread = false
 	}
 	if t.Failed() {
 		return w
@@ -403,6 +418,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 			if ops++; ops == at {
 				next = w.crash(crashRng)
 				cancel()
+			}
+			if ops == min(at, loadsUntil) {
+				load.release()
 			}
 			return nil
 		})
@@ -441,6 +459,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 	wg.Wait()
 	count.collected(e)
 	if clean {
+		load.release()
 		for i, h := range hs {
 			h.check(t, vs[i], Memory)
 		}
@@ -455,6 +474,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		next = w.crash(crashRng)
 	}
 	mu.Unlock()
+	load.release()
 	_ = e.Close(t.Context()) // its device is gone
 	count.fault("power cut", 1)
 	return next

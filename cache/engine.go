@@ -148,7 +148,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 		return nil, fmt.Errorf("cache directory: %w", err)
 	}
 	tierOptions := e.tierOptions()
-	if err := tier.Trim(tierOptions); err != nil {
+	if tierOptions.PoolBytes, err = tier.Trim(tierOptions); err != nil {
 		e.log.Warn("cannot trim the read cache", "err", err)
 	}
 	if e.store = opt.HomeStore; e.store == nil {

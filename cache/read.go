@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/cache/extent"
@@ -226,6 +227,11 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64, repeated bool)
 			return err
 		}
 	}
+	if !v.tier.Readable() && slices.ContainsFunc(b.plan, isClean) { // before the read takes memory
+		if err := v.tier.AwaitReadable(p.Context()); err != nil {
+			return err
+		}
+	}
 	if err := v.layOut(p, b, start, sectors); err != nil {
 		return err
 	}
@@ -289,10 +295,13 @@ func (v *Volume) layOut(p *work.Timeout, b *Borrowed, start, sectors uint64) err
 	return nil
 }
 
+// isClean reports whether an extent of a plan is data of the home map.
+func isClean(x extent.Extent) bool { return x.Kind != extent.Zero && x.Loc.Epoch != 0 }
+
 // adjacentClean returns the adjacent extents of the home map with which a plan begins.
 func adjacentClean(plan []extent.Extent) []extent.Extent {
 	n := 1
-	for n < len(plan) && plan[n].Kind != extent.Zero && plan[n].Loc.Epoch != 0 && plan[n].Start == plan[n-1].End() {
+	for n < len(plan) && isClean(plan[n]) && plan[n].Start == plan[n-1].End() {
 		n++
 	}
 	return plan[:n]

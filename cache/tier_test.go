@@ -23,8 +23,8 @@ var readCacheFiles = []string{"/cache/readcache", "/cache/readcache.index"}
 var recentFiles = []string{"/cache/readcache.recent0", "/cache/readcache.recent1"}
 
 // openWithReadCache opens the engine of a crash campaign. The read cache has another size each time,
-// and its files may have been damaged or deleted.
-func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally) *Engine {
+// and its files may have been damaged or deleted. hook sees its file system.
+func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally, hook vfs.Hook) *Engine {
 	t.Helper()
 	for _, name := range slices.Concat(readCacheFiles, recentFiles) {
 		info, err := w.disk.Stat(name)
@@ -41,7 +41,7 @@ func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally) *E
 		}
 	}
 	o := w.options(t)
-	o.ReadCacheBytes = 1 << (20 + rng.IntN(4))
+	o.ReadCacheBytes, o.FS = 1<<(20+rng.IntN(4)), vfs.Faulty(o.FS, hook)
 	if w.collects {
 		o.FormatLevel = formatLevel6
 	}

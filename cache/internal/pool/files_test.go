@@ -108,7 +108,12 @@ func TestOpenDeletesFilesThatCouldMisleadTheJournal(t *testing.T) {
 		"same journal":    {func(*Options) {}, []uint64{1, 2, 3}},
 		"rolled back":     {func(o *Options) { o.Journal = &fakeJournal{expiring: 2, head: 2} }, []uint64{1}},
 		"another journal": {func(o *Options) { o.Incarnation = uuid.UUID{9} }, nil},
-		"smaller cache":   {func(o *Options) { succeed(t, Trim(o.FS, o.Dir, o.SegmentBytes, 0)) }, []uint64{3}},
+		"smaller cache": {func(o *Options) {
+			kept, err := Trim(o.FS, o.Dir, o.SegmentBytes, o.SegmentBytes, 0)
+			if kept != o.SegmentBytes || err != nil {
+				t.Errorf("%d bytes are kept: %v", kept, err)
+			}
+		}, []uint64{3}},
 	} {
 		opt := options(vfs.NewMem(), &fakeJournal{})
 		ix := Open(opt)

@@ -40,7 +40,7 @@ var (
 	suffixes = [2]string{".recent0", ".recent1"}
 )
 
-// changeLog saves the changes of an Index. After Open, only writeLoop uses its files.
+// changeLog saves the changes of an Index. After Start, only writeLoop uses its files.
 type changeLog struct {
 	current, previous logFile
 	seed              uint64
@@ -67,32 +67,36 @@ func Delete(fsys vfs.FS, path string) {
 	}
 }
 
-// Open loads the index, as far as it is intact. It creates no file before the first Add.
-func Open(opt Options) *Index {
-	ix := newIndex(opt)
-	ix.findFiles()
-	l := &ix.log
-	*l = changeLog{
+func newLog(opt *Options) changeLog {
+	return changeLog{
 		current: logFile{path: opt.Path + suffixes[0]}, previous: logFile{path: opt.Path + suffixes[1]},
 		seed: xxh3.HashString(formatName + opt.Incarnation.String()),
 		wake: make(chan struct{}, 1), settle: make(chan chan struct{}), stop: make(chan struct{}), done: make(chan struct{}),
 	}
-	ix.warnUnsaved(errors.Join(l.open(opt.FS, &l.previous), l.open(opt.FS, &l.current)))
+}
+
+// readLog passes the changes of each intact frame to take, which reports whether they were valid.
+// It cuts off the rest of the files.
+func (ix *Index) readLog(take func(changes []byte, previous bool) bool) {
+	l := &ix.log
+	ix.warnUnsaved(errors.Join(l.open(ix.opt.FS, &l.previous), l.open(ix.opt.FS, &l.current)))
 	if l.previous.round > l.current.round {
 		l.previous, l.current = l.current, l.previous
 	}
+	var frame []byte
 	for _, f := range []*logFile{&l.previous, &l.current} {
 		if f.file == nil {
 			continue
 		}
-		ix.round = f.round
-		for frame := l.readFrame(f); frame != nil && le.Uint64(frame[8:]) == f.round && ix.replay(frame[headerBytes:]); frame = l.readFrame(f) {
+		for {
+			frame = l.readFrame(f, frame)
+			if frame == nil || le.Uint64(frame[8:]) != f.round || !take(frame[headerBytes:], f == &l.previous) {
+				break
+			}
 			f.size += int64(len(frame))
 		}
 		ix.warnUnsaved(f.file.Truncate(f.size))
 	}
-	go ix.writeLoop()
-	return ix
 }
 
 func (l *changeLog) open(fsys vfs.FS, f *logFile) error {
@@ -103,19 +107,20 @@ func (l *changeLog) open(fsys vfs.FS, f *logFile) error {
 		return err
 	}
 	f.file, f.unsynced = file, true // the last process may have been killed
-	if frame := l.readFrame(f); frame != nil {
+	if frame := l.readFrame(f, nil); frame != nil {
 		f.round = le.Uint64(frame[8:])
 	}
 	return nil
 }
 
-// readFrame returns the frame at f.size, or nil unless it is intact.
-func (l *changeLog) readFrame(f *logFile) []byte {
+// readFrame returns the frame at f.size, or nil unless it is intact. It reuses buf.
+func (l *changeLog) readFrame(f *logFile, buf []byte) []byte {
 	var header [headerBytes]byte
 	if n, _ := f.file.ReadAt(header[:], f.size); n < headerBytes || le.Uint32(header[16:]) > 2*maxPending {
 		return nil
 	}
-	frame := make([]byte, headerBytes+le.Uint32(header[16:]))
+	size := headerBytes + int(le.Uint32(header[16:]))
+	frame := slices.Grow(buf[:0], size)[:size]
 	if n, _ := f.file.ReadAt(frame, f.size); n < len(frame) || le.Uint64(frame) != xxh3.HashSeed(frame[8:], l.seed) {
 		return nil
 	}
@@ -145,6 +150,10 @@ func (ix *Index) logLocked(id uuid.UUID, op uint64, x extent.Extent, seals []uin
 	if len(b) == 0 || id != ix.changed {
 		b = append(append(b, opVolume), id[:]...)
 	}
+	ix.pending, ix.changed = appendChange(b, op, &x, seals), id
+}
+
+func appendChange(b []byte, op uint64, x *extent.Extent, seals []uint32) []byte {
 	fields := []uint64{op, x.Start, x.Sectors, x.LSN, x.Loc.Ref, uint64(x.Loc.Sector), uint64(x.Loc.Epoch)}
 	switch op {
 	case opRemove:
@@ -158,54 +167,46 @@ func (ix *Index) logLocked(id uuid.UUID, op uint64, x extent.Extent, seals []uin
 	for _, seal := range seals {
 		b = le.AppendUint32(b, seal)
 	}
-	ix.pending, ix.changed = b, id
+	return b
 }
 
-// replay applies the changes of a frame, and reports whether all were valid.
-func (ix *Index) replay(b []byte) bool {
-	var id uuid.UUID
-	valid := true
+// change is a decoded change to a range.
+type change struct {
+	extent.Extent
+	op    uint64
+	seals []byte
+}
+
+// decode reads the change at the start of b. It returns its length, or 0 if it is invalid.
+func (c *change) decode(b []byte) int {
+	at, valid := 0, true
 	next := func(most uint64) uint64 {
-		v, n := binary.Uvarint(b)
-		b, valid = b[max(n, 0):], valid && n > 0 && v <= most
+		v, n := binary.Uvarint(b[at:])
+		at, valid = at+max(n, 0), valid && n > 0 && v <= most
 		return v
 	}
-	for len(b) > 0 {
-		op := next(opAddPaged)
-		if op == opVolume && len(b) >= len(id) {
-			b = b[copy(id[:], b):]
-			continue
-		}
-		x := extent.Extent{Kind: extent.Data, Start: next(extent.MaxSectors)}
-		x.Sectors, x.LSN = next(extent.MaxSectors-x.Start), next(math.MaxUint64)
-		if !valid || op < opAdd || x.Sectors == 0 {
-			return false
-		}
-		if op == opRemove {
-			ix.removeLocked(id, x.Start, x.Sectors, x.LSN)
-			continue
-		}
-		x.Loc.Ref, x.Loc.Sector = next(math.MaxUint64), uint32(next(maxBlocks*blockSectors))
-		if op != opAdd {
-			x.Loc.Epoch = uint32(next(math.MaxUint32))
-		}
-		first, end := blocksOf(&x)
-		if op == opAddPaged {
-			end = first
-		}
-		if !valid || x.Sectors > maxBlocks*blockSectors || len(b) < 4*int(end-first) {
-			return false
-		}
-		for ix.seals = ix.seals[:0]; first < end; first++ {
-			ix.seals, b = append(ix.seals, le.Uint32(b)), b[4:]
-		}
-		if sealed := op != opAddPaged || ix.files[x.Loc.Ref].isPaged(); sealed && ix.holdsLocked(x.Loc.Ref) {
-			ix.addLocked(id, x, ix.seals)
-		} else {
-			ix.removeLocked(id, x.Start, x.Sectors, math.MaxUint64)
-		}
+	*c = change{op: next(opAddPaged)}
+	c.Kind, c.Start = extent.Data, next(extent.MaxSectors)
+	c.Sectors, c.LSN = next(extent.MaxSectors-c.Start), next(math.MaxUint64)
+	if !valid || c.op < opAdd || c.Sectors == 0 {
+		return 0
 	}
-	return true
+	if c.op == opRemove {
+		return at
+	}
+	c.Loc.Ref, c.Loc.Sector = next(math.MaxUint64), uint32(next(maxBlocks*blockSectors))
+	if c.op != opAdd {
+		c.Loc.Epoch = uint32(next(math.MaxUint32))
+	}
+	var size int
+	if c.op != opAddPaged {
+		size = int(blockCount(c.Extent)) * sealBytes
+	}
+	if !valid || c.Sectors > maxBlocks*blockSectors || len(b)-at < size {
+		return 0
+	}
+	c.seals = b[at : at+size]
+	return at + size
 }
 
 // Save has the changes written in the background.
@@ -217,11 +218,12 @@ func (ix *Index) Save() {
 }
 
 // Settle waits until the changes would survive the end of the process, ctx ends or the disk stalls.
+// Before Start it does not wait.
 func (ix *Index) Settle(ctx context.Context) {
 	ix.mu.RLock()
-	since := ix.unsaved
+	since, onlyLogs := ix.unsaved, ix.onlyLogs
 	ix.mu.RUnlock()
-	if since.IsZero() {
+	if since.IsZero() || onlyLogs {
 		return
 	}
 	ctx, cancel := context.WithDeadline(ctx, since.Add(stallTimeout))
@@ -239,7 +241,7 @@ func (ix *Index) Settle(ctx context.Context) {
 	}
 }
 
-// Close makes the index durable.
+// Close makes the index durable. It follows Start.
 func (ix *Index) Close() {
 	close(ix.log.stop)
 	<-ix.log.done
@@ -319,7 +321,7 @@ func (ix *Index) write() error {
 // segment depends on the previous one. While a file of the pool does, each call logs one of them again.
 func (ix *Index) drainPrevious() bool {
 	l := &ix.log
-	if l.current.size <= l.changeAt {
+	if l.current.size <= l.changeAt || ix.Loading() {
 		return false
 	}
 	relogged := l.relogged // then that is among the changes which the caller has yet to write

@@ -39,7 +39,7 @@ func (ix *Index) beginChangeLocked(s *segment) { ix.totals.count(s, -1) }
 
 func (ix *Index) endChangeLocked(s *segment) {
 	ix.totals.count(s, 1)
-	if s.file != nil {
+	if s.file != nil && !ix.Loading() { // Replay orders all files at its end
 		heap.Fix(&ix.emptiest, s.file.places[byGarbage])
 	}
 }

@@ -66,7 +66,7 @@ func TestLargeRemovalsGoInSteps(t *testing.T) {
 			t.Errorf("%d extents were removed by %d bytes of changes", extents/2, len(ix.pending))
 		}
 		replayed := newIndex(options(nil, &fakeJournal{}))
-		if !replayed.replay(added) || !replayed.replay(ix.pending) || !slices.Equal(contents(replayed), contents(ix)) {
+		if !replayed.replay(slices.Concat(added, ix.pending)) || !slices.Equal(contents(replayed), contents(ix)) {
 			t.Error("the log gives another index")
 		}
 		if ix.Drop(testVolume); len(ix.volumes) > 0 {

@@ -31,6 +31,7 @@ func (r rank) counts() (hotLines, warmLines int) {
 // there is no room to remember that.
 func (ix *Index) Mark(id uuid.UUID, line uint32, owned bool) (ok bool) {
 	ok = true
+	ix.awaitRange(id, uint64(line)*lineSectors, lineSectors)
 	ix.withHits(id, func(v *volume) {
 		var buf [lineSectors / blockSectors]extent.Extent
 		if len(v.extents.Lookup(uint64(line)*lineSectors, lineSectors, buf[:0])) == 0 {

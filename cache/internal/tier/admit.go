@@ -92,6 +92,9 @@ func (t *Tier) Admit(ctx context.Context, list []extent.Extent, b *volumelog.Bui
 	if !disk.Up() || len(list) == 0 {
 		return
 	}
+	if !t.Readable() && !disk.HasRoom() { // the writer has not begun, which is no reason to skip data
+		_ = t.AwaitReadable(ctx) // if ctx has ended, the data is skipped below
+	}
 	if t.disk.Pinned() == 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, disk.TimeToLag())

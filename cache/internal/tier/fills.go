@@ -66,7 +66,7 @@ func (t *Tier) awaitFill(ctx context.Context, list ...extent.Extent) {
 // AwaitFills waits until the disk has the objects that were admitted or kept, unless it has stalled.
 func (t *Tier) AwaitFills(ctx context.Context) {
 	if t.fills.pending.Load() > 0 {
-		t.node.disk.Wait(ctx)
+		t.Settle(ctx)
 	}
 	t.node.pool.Settle(ctx)
 }

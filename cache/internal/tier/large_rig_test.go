@@ -3,7 +3,7 @@ package tier
 import (
 	"context"
 	"encoding/binary"
-	"fmt"
+	"errors"
 	"log/slog"
 	"os"
 	"sync/atomic"
@@ -18,10 +18,10 @@ import (
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/sparsecache"
 )
 
-// A largeCache is a full cache without its data: sparse files, and indexes in the released formats.
-// Its volumes share it equally.
+// A largeCache is a full cache without its data.
 type largeCache struct {
 	largeShape
 	tb      testing.TB
@@ -39,11 +39,7 @@ type largeShape struct {
 	segmentBytes, extentBytes int64
 }
 
-const (
-	largeVolumes = 4
-	fetchedFrom  = 1 << 28 // the first line, above all written data
-	sealedLine   = 65 << 10
-)
+const largeVolumes = 4
 
 func largeVolume(n int64) uuid.UUID { return uuid.UUID{1, byte(n % largeVolumes)} }
 
@@ -72,93 +68,70 @@ func (*largeJournal) Sums(out []uint32, _ uint64, _, n uint32) []uint32 {
 	return append(out, make([]uint32, n)...)
 }
 
-// roomy hides how small the real file system is.
-type roomy struct{ vfs.FS }
-
-func (roomy) Free(string) (int64, error) { return 1 << 50, nil }
-
-func (s *largeShape) files() int64   { return s.written / s.segmentBytes }
-func (s *largeShape) slots() int64   { return s.fetched / sealedLine / 64 * 64 }
-func (s *largeShape) perFile() int64 { return s.segmentBytes/s.extentBytes - 1 }
-
-// extentAt returns extent i of a file. Neighbours in a file are far apart in their volume.
-func (s *largeShape) extentAt(file, i int64) extent.Extent {
-	sectors, perVolume := s.extentBytes/extent.SectorSize, s.files()/largeVolumes+1
-	return extent.Extent{
-		Kind: extent.Data, Start: uint64((i*perVolume + file/largeVolumes) * sectors), Sectors: uint64(sectors), LSN: uint64(file + 1),
-		Loc: extent.Location{Ref: uint64(file + 1), Sector: uint32(16 + i*sectors)},
+func (s *largeShape) sparse() *sparsecache.Cache {
+	return &sparsecache.Cache{
+		Volumes: []uuid.UUID{largeVolume(0), largeVolume(1), largeVolume(2), largeVolume(3)}, FirstFile: 1,
+		Written: s.written, Fetched: s.fetched, SegmentBytes: s.segmentBytes, ExtentBytes: s.extentBytes,
 	}
 }
 
-func (s *largeShape) create(tb testing.TB, name string, size int64, content []byte) {
-	f, err := s.fs.OpenFile(s.dir+name, os.O_RDWR|os.O_CREATE, 0o600)
-	succeed(tb, err)
-	succeed(tb, f.Truncate(size))
-	_, err = f.WriteAt(content, 0)
-	succeed(tb, err)
-	succeed(tb, f.Close())
+func (s *largeShape) files() int64   { return s.sparse().Files() }
+func (s *largeShape) perFile() int64 { return s.sparse().PerFile() }
+
+func (s *largeShape) extentAt(file, i int64) extent.Extent {
+	x := s.sparse().ExtentAt(file, i)
+	return extent.Extent{Kind: extent.Data, Start: x.Start, Sectors: x.Sectors, LSN: x.LSN, Loc: extent.Location{Ref: x.File, Sector: uint32(x.Sector)}}
 }
 
 // build writes the files. The journal's incarnation is the nil UUID.
 func (s *largeShape) build(tb testing.TB) {
-	le := binary.LittleEndian
 	succeed(tb, s.fs.MkdirAll(s.dir+"/journal", 0o700))
-	var log, index []byte
-	for file := range s.files() {
-		name, id := fmt.Sprintf("/journal/cached-00000000-%016x", file+1), largeVolume(file)
-		s.create(tb, name, s.segmentBytes, nil)
-		s.create(tb, name+".seals", s.segmentBytes>>10, nil)
-		frame := append(append(make([]byte, 20), 1), id[:]...)
-		for i := range s.perFile() {
-			x := s.extentAt(file, i)
-			for _, field := range [...]uint64{5, x.Start, x.Sectors, x.LSN, x.Loc.Ref, uint64(x.Loc.Sector), 0} {
-				frame = binary.AppendUvarint(frame, field)
-			}
+	succeed(tb, s.sparse().Build(func(name string, size int64, content []byte) error {
+		f, err := s.fs.OpenFile(s.dir+"/"+name, os.O_RDWR|os.O_CREATE, 0o600)
+		if err != nil {
+			return err
 		}
-		le.PutUint64(frame[8:], 1)
-		le.PutUint32(frame[16:], uint32(len(frame)-20))
-		le.PutUint64(frame, xxh3.HashSeed(frame[8:], xxh3.HashString("isergate recent 1"+uuid.Nil.String())))
-		log = append(log, frame...)
-	}
-	for first := int64(0); first < s.slots(); first += 31 {
-		var sector [512]byte
-		for slot := first; slot < min(first+31, s.slots()); slot++ {
-			entry, id := sector[(slot-first)*16:], largeVolume(slot)
-			le.PutUint64(entry, xxh3.Hash(id[:]))
-			le.PutUint32(entry[8:], uint32(fetchedFrom+slot/largeVolumes))
-			entry[12], entry[13], entry[14] = 255, 255, byte(slot/largeVolumes%2) // half are hot
-		}
-		copy(sector[496:], "ISERGRC2")
-		le.PutUint64(sector[504:], xxh3.Hash(sector[:504])+uint64(first)+1)
-		index = append(index, sector[:]...)
-	}
-	s.create(tb, "/readcache", s.slots()*sealedLine, nil)
-	s.create(tb, "/readcache.index", 0, index)
-	s.create(tb, "/readcache.recent0", 0, log)
+		_, err = f.WriteAt(content, 0)
+		return errors.Join(err, f.Truncate(max(size, int64(len(content)))), f.Close())
+	}))
 }
 
-// open starts no cleaner, so that the caller can run and measure its steps.
+// open returns a cache that is loaded.
 func (s *largeShape) open(tb testing.TB) *largeCache {
+	c := s.start(tb)
+	c.awaitLoaded()
+	return c
+}
+
+func (c *largeCache) awaitLoaded() {
+	<-c.node.loader.done
+	if size, used := c.written+c.fetched, c.node.Usage().Used; used < size/8*7 {
+		c.tb.Fatalf("the cache has loaded %d of %d bytes", used, size)
+	}
+}
+
+// start runs no cleaner, so that the caller can run and measure its steps.
+func (s *largeShape) start(tb testing.TB) *largeCache {
 	c := &largeCache{largeShape: *s, tb: tb, tiers: map[uuid.UUID]*Tier{}, buffer: vfs.AlignedBytes(4096)}
 	c.journal.head.Store(uint64(s.files()) + 3)
 	size := s.written + s.fetched
 	var err error
-	c.node, err = load(Options{
-		FS: roomy{s.fs}, Path: s.dir + "/readcache", DiskBytes: size, MemoryBytes: max(size/512, 16<<20), Logger: slog.New(slog.DiscardHandler),
+	opt := Options{
+		FS: s.fs, Path: s.dir + "/readcache", DiskBytes: size, MemoryBytes: max(size/512, 16<<20), Logger: slog.New(slog.DiscardHandler),
 		Journal: &c.journal, JournalDir: s.dir + "/journal", SegmentBytes: s.segmentBytes, FormatLevel: func() int { return setLevel },
 		Volume: func(id uuid.UUID) *Tier {
 			c.lookups++
 			return c.tiers[id]
 		},
-	})
+	}
+	opt.PoolBytes, err = Trim(opt)
+	succeed(tb, err)
+	c.node, err = load(opt)
 	succeed(tb, err)
 	tb.Cleanup(func() { succeed(tb, c.node.Close()) })
 	for n := range int64(largeVolumes) {
 		env := &work.Env{Node: new(work.Node), ID: largeVolume(n), Ctx: tb.Context(), Size: new(atomic.Int64), Down: new(atomic.Pointer[work.Outage])}
 		c.tiers[env.ID] = New(env, idleHost{}, nil, c.node, c.node.NewFetcher())
-	}
-	if used := c.node.Usage().Used; used < size/8*7 {
-		tb.Fatalf("the cache has loaded %d of %d bytes", used, size)
 	}
 	return c
 }
@@ -216,8 +189,12 @@ func (c *largeCache) writeSegment() {
 }
 
 // threadTime returns the CPU time of the caller's thread, to which it must be locked.
-func threadTime() time.Duration {
+func threadTime() time.Duration { return cpuTime(unix.CLOCK_THREAD_CPUTIME_ID) }
+
+func processTime() time.Duration { return cpuTime(unix.CLOCK_PROCESS_CPUTIME_ID) }
+
+func cpuTime(clock int32) time.Duration {
 	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // cannot fail with a valid clock
+	_ = unix.ClockGettime(clock, &t) // cannot fail with a valid clock
 	return time.Duration(t.Nano())
 }

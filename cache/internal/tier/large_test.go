@@ -86,6 +86,33 @@ func compareWork(t *testing.T) {
 	}
 }
 
+// Each call of the file system takes 100 µs.
+func TestStartDoesNotFollowTheSizeOfTheCache(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	measure := func(files int64) (took time.Duration) {
+		synctest.Test(t, func(t *testing.T) {
+			shape := largeShape{fs: vfs.NewMem(), dir: "/cache", written: files << 20, fetched: files << 20, segmentBytes: 1 << 20, extentBytes: 128 << 10}
+			shape.build(t)
+			shape.fs = vfs.Faulty(shape.fs, func(vfs.Op, string, int64, int) error {
+				time.Sleep(100 * time.Microsecond)
+				return nil
+			})
+			began := time.Now()
+			c := shape.start(t)
+			took = time.Since(began)
+			if limit := c.node.disk.PinLimit(); limit < shape.fetched {
+				t.Errorf("only %d bytes can be pinned while the cache loads", limit)
+			}
+			c.hit(files - 1)
+			c.awaitLoaded()
+		})
+		return took
+	}
+	if small, large := measure(300), measure(3000); large > small*3/2 {
+		t.Errorf("the starts took %v and %v", small, large)
+	}
+}
+
 func TestHotLinesOfThePoolComeInPages(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	shape := largeShape{fs: vfs.NewMem(), dir: "/cache", written: 40 << 30, fetched: 64 << 20, segmentBytes: 1 << 30, extentBytes: 8 << 20}
@@ -115,7 +142,8 @@ func TestHotLinesOfThePoolComeInPages(t *testing.T) {
 }
 
 // BenchmarkLargeCache is the yardstick of a full cache: run it with -benchtime 1x. It takes minutes, and
-// 2 GiB of memory. Waits are elapsed times, and all others are CPU times of the calling thread.
+// 2 GiB of memory. Waits are elapsed times, and all others are CPU times: of the process until the first
+// hit and the end of loading, and otherwise of the calling thread. The file system needs 3 GiB of free space.
 func BenchmarkLargeCache(b *testing.B) {
 	for _, gib := range []int64{20, 200, 2048} {
 		for _, kind := range []string{"written", "fetched"} {
@@ -142,7 +170,12 @@ func measureLarge(b *testing.B, shape *largeShape) {
 		b.ReportMetric(float64(threadTime()-began)/float64(n)/1e3, "µs/"+name)
 	}
 	var c *largeCache
-	report("open", 1, func(int64) { c = shape.open(b) })
+	began := processTime()
+	report("open", 1, func(int64) { c = shape.start(b) })
+	c.hit(c.files() - 1)
+	b.ReportMetric((processTime()-began).Seconds()*1e3, "ms/first-hit")
+	c.awaitLoaded()
+	b.ReportMetric((processTime()-began).Seconds()*1e3, "ms/load")
 	for file := range c.files() { // into the page cache
 		c.hit(file)
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/google/uuid"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/pool"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/readcache"
@@ -32,7 +31,8 @@ type Options struct {
 	FS                     vfs.FS
 	Path                   string // of the cache's file
 	DiskBytes, MemoryBytes int64
-	BucketRequests         int // that each bucket runs at a time
+	PoolBytes              int64 // the result of Trim
+	BucketRequests         int   // that each bucket runs at a time
 	OnDiskFailure          func(error)
 	OnTruncation           func(error)
 	Files                  *work.Files // takes the failed writes that do not end the use of the disk
@@ -53,7 +53,7 @@ func (o *Options) sharesDirectory() bool { return filepath.Dir(o.Path) == filepa
 
 // Trim cuts the files of a closed cache to DiskBytes, and further if their file system is nearly full.
 // It needs only the options that name them. Call it before opening anything that needs free space.
-func Trim(opt Options) error {
+func Trim(opt Options) (poolBytes int64, _ error) {
 	var room int64
 	if info, err := opt.FS.Stat(opt.Path); err == nil && opt.sharesDirectory() {
 		room = opt.DiskBytes - info.Size
@@ -61,7 +61,8 @@ func Trim(opt Options) error {
 	if room > 0 { // the cleaner may have been a little behind
 		room += maxSpares * opt.SegmentBytes
 	}
-	return errors.Join(pool.Trim(opt.FS, opt.JournalDir, room, poolKeepsFree/5*4), readcache.TrimDisk(opt.FS, opt.Path, opt.DiskBytes))
+	poolBytes, err := pool.Trim(opt.FS, opt.JournalDir, opt.SegmentBytes, room, poolKeepsFree/5*4)
+	return poolBytes, errors.Join(err, readcache.TrimDisk(opt.FS, opt.Path, opt.DiskBytes))
 }
 
 // Node is the read cache that all volumes of an engine share. Safe for concurrent use.
@@ -76,6 +77,7 @@ type Node struct {
 	starts   atomic.Int64  // calls of loadStart in progress
 
 	pool    *pool.Index
+	loader  loader
 	cleaner cleaner
 	moving  chan struct{}   // a slot for each step of a move
 	ctx     context.Context // ends at Close
@@ -91,7 +93,7 @@ type Node struct {
 	running sync.WaitGroup
 }
 
-// Open opens the cache. It works from memory alone if its disk fails.
+// Open opens the cache, and loads large indexes in the background. It works from memory alone if its disk fails.
 func Open(opt Options) (*Node, error) {
 	n, err := load(opt)
 	if err == nil && opt.Journal != nil {
@@ -115,15 +117,14 @@ func load(opt Options) (*Node, error) {
 	if _, err := opt.FS.Stat(opt.Path); errors.Is(err, fs.ErrNotExist) || opt.DiskBytes <= 0 {
 		pool.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache
 	}
-	n.Memory, n.disk = memory, memory.OpenDisk(opt.FS, opt.Path, opt.DiskBytes)
-	n.pool = pool.Open(pool.Options{
+	disk, linesLoaded := memory.StartDisk(opt.FS, opt.Path, opt.DiskBytes)
+	n.Memory, n.disk = memory, disk
+	n.pool = pool.New(pool.Options{
 		FS: opt.FS, Path: opt.Path, MemoryBytes: opt.MemoryBytes / 2, Logger: opt.Logger, OnWriteFailure: opt.Files.Note,
-		Journal: opt.Journal, Dir: opt.JournalDir, Incarnation: opt.Incarnation, SegmentBytes: opt.SegmentBytes,
+		Journal: opt.Journal, Dir: opt.JournalDir, Incarnation: opt.Incarnation, SegmentBytes: opt.SegmentBytes, OnLoaded: n.outdateLines,
 	})
-	n.claim(poolSpace{files: n.pool.Files()}, 0)
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	// The disk's index may have been saved before these ranges were overwritten.
-	n.pool.Each(func(id uuid.UUID, x extent.Extent) { n.disk.Volume(id).Outdate(x.Start, x.Sectors) })
+	n.beginLoading(linesLoaded)
 	return n, nil
 }
 
@@ -173,11 +174,20 @@ func (n *Node) diskTakesReadAhead() bool {
 	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && !n.diskRefused.Load()
 }
 
+// settle waits for the disk's queue, unless its writer has yet to begin.
+func (n *Node) settle(ctx context.Context) {
+	select {
+	case <-n.loader.readable:
+		n.disk.Wait(ctx)
+	default:
+	}
+}
+
 // Forget frees the space of a volume that is closed for good.
 func (n *Node) Forget(ctx context.Context, id uuid.UUID) {
 	n.Memory.DropVolume(id)
 	n.pool.Drop(id)
-	n.disk.Wait(ctx)
+	n.settle(ctx)
 	n.pinning.Lock()
 	defer n.pinning.Unlock()
 	n.disk.Volume(id).Pin(0)

@@ -47,6 +47,9 @@ func (t *Tier) PeekMapped(ctx context.Context, list []extent.Extent, data []byte
 
 // peek lets a GET span up to gap unwanted frames in a row. obsolete may be nil.
 func (t *Tier) peek(ctx context.Context, list []extent.Extent, data []byte, gap int, obsolete func(*extent.Extent) bool, archived func(volumelog.Position)) ([]extent.Extent, []readcache.Piece, error) {
+	if err := t.AwaitReadable(ctx); err != nil {
+		return nil, nil, err
+	}
 	var parts []extent.Extent
 	for _, x := range list {
 		if x.Kind == extent.Same {

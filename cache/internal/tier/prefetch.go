@@ -208,6 +208,9 @@ func (t *Tier) prefetchPass(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+	if err := t.AwaitReadable(ctx); err != nil {
+		return err
+	}
 	total, space, err := t.measure(ctx)
 	if err == nil {
 		err = t.CheckSpace(space)

@@ -267,6 +267,9 @@ func (j *loadJob) load(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := t.AwaitReadable(ctx); err != nil {
+		return err
+	}
 	if j.pass == nil {
 		j.pass = new(t.newPass(stored.List))
 	}

@@ -117,7 +117,7 @@ func (t *Tier) RolledBack(m *volumelog.Manifest) {
 // reads from returning it, but read-ahead and warming would take it for current. Reads wait meanwhile, so
 // it gives up after limit. The caller calls release once the snapshot's map is loaded.
 func (t *Tier) OutdateForRollback(snapshot *volumelog.Manifest, limit time.Duration) (release func()) {
-	if t.Status().ResidentBytes == 0 {
+	if !t.node.pool.Loading() && t.Status().ResidentBytes == 0 {
 		return func() {}
 	}
 	ctx, cancel := context.WithTimeout(t.env.Ctx, limit)

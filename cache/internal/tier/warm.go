@@ -79,6 +79,9 @@ func (t *Tier) WarmSet(ctx context.Context, revision uint64) (more bool, err err
 	if !t.env.In(work.Standby) || !t.node.disk.Up() || revision == 0 {
 		return false, nil
 	}
+	if err := t.AwaitReadable(ctx); err != nil {
+		return false, err
+	}
 	t.SetOwned(false)
 	ctx = meter.WithDefaultJob(ctx, meter.Warm)
 	r := &t.set.replica
@@ -201,6 +204,9 @@ func (t *Tier) ForgetSet() {
 func (t *Tier) Warm(ctx context.Context, lines []uint32) (more bool, err error) {
 	if !t.env.In(work.Standby) || !t.node.disk.Up() {
 		return false, nil
+	}
+	if err := t.AwaitReadable(ctx); err != nil {
+		return false, err
 	}
 	t.SetOwned(false)
 	ctx = meter.WithDefaultJob(ctx, meter.Warm)

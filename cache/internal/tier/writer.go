@@ -14,7 +14,7 @@ func hasNonce(hash uint64) func(volumelog.Identity) bool {
 }
 
 // Settle waits until the cache's disk has applied what is queued for it.
-func (t *Tier) Settle(ctx context.Context) { t.node.disk.Wait(ctx) }
+func (t *Tier) Settle(ctx context.Context) { t.node.settle(ctx) }
 
 // Writers yields the epochs whose data objects this node has seen, newest first, each with a test of its writer.
 func (t *Tier) Writers(yield func(epoch uint64, wrote func(volumelog.Identity) bool) bool) {
