@@ -3,10 +3,12 @@ package homemap
 import (
 	"encoding/binary"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/google/uuid"
+	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/internal/fair"
 )
@@ -122,6 +124,7 @@ func (s *Badger) commit(group []*commit) error {
 		if err := txn.Set(chainKey(next.number), binary.BigEndian.AppendUint64(nil, next.bytes)); err != nil {
 			return fmt.Errorf("homemap: %w", err)
 		}
+		s.awaitThaw()
 		if err := txn.Commit(); err != nil {
 			return s.failLocked("write to", err)
 		}
@@ -129,6 +132,11 @@ func (s *Badger) commit(group []*commit) error {
 		return nil
 	})
 }
+
+// awaitThaw waits while the file system is frozen. Badger would wait in a page fault instead, which
+// stops the whole process at the next garbage collection. Linux makes an unlink wait before it looks
+// for the file, so this one changes nothing.
+func (s *Badger) awaitThaw() { _ = unix.Unlink(filepath.Join(s.dir, "no-such-file")) }
 
 // dropRecords is how many records Drop deletes in one batch, which other volumes' batches may wait for.
 const dropRecords = 2048
