@@ -113,7 +113,8 @@ func (d *Destager) cut(pressed, history bool) (recs []Record, wait time.Duration
 		rest = min(rest, int(d.committed-first.LSN)+1)
 	}
 	age := time.Since(first.At)
-	if !d.fullLocked() && !pressed && age < maxAge && d.urgent < first.LSN {
+	due := pressed || age >= maxAge || d.urgent >= first.LSN
+	if !due && !d.fullLocked() {
 		return nil, maxAge - age
 	}
 	var bytes int64
@@ -134,6 +135,11 @@ func (d *Destager) cut(pressed, history bool) (recs []Record, wait time.Duration
 		}
 		bytes, dated = bytes+b, p.Time
 		n++
+	}
+	awaitsCommit := n == rest && n < MaxObjectRecords && bytes < most
+	if !due && awaitsCommit { // the records that fill the object are still on their way to the replicas
+		d.starved = true
+		return nil, maxAge - age
 	}
 	return d.takeLocked(n), 0
 }

@@ -160,3 +160,37 @@ func TestTruncateBelowSentRecords(t *testing.T) {
 		}
 	}
 }
+
+// A deep queue of large writes has several MiB that the replicas have not confirmed yet. They must not
+// count towards a full object, or each object would be cut that much smaller.
+func TestObjectsAreFullBehindUncommittedRecords(t *testing.T) {
+	const record, perObject, lag, objects = 1 << 20, 8, 6, 10
+	d := bare(perObject * record)
+	d.env.Replicated = true
+	uploads := 0
+	for lsn := uint64(1); lsn <= objects*perObject+lag; lsn++ {
+		d.Add([]Record{{Record: journal.Record{LSN: lsn, PayloadBytes: record}, At: time.Now()}})
+		d.Commit(max(lsn, lag) - lag)
+		if recs, _ := d.cut(false, false); len(recs) == perObject {
+			uploads++
+		} else if recs != nil {
+			t.Fatalf("an object of %d records was cut at LSN %d", len(recs), lsn)
+		}
+	}
+	if uploads != objects {
+		t.Fatalf("%d objects were cut, want %d", uploads, objects)
+	}
+
+	d.Commit(objects*perObject + 1)
+	d.Add([]Record{{Record: journal.Record{LSN: objects*perObject + lag + 1, PayloadBytes: 4 * record}, At: time.Now()}})
+	woken(d)
+	if recs, wait := d.cut(false, false); recs != nil || wait <= 0 {
+		t.Fatalf("%d records were cut, and the rest waits for %v", len(recs), wait)
+	}
+	if d.Commit(objects*perObject + 2); !woken(d) {
+		t.Error("a commit does not wake the loop that waits for it")
+	}
+	if recs, _ := d.cut(true, false); len(recs) != 2 {
+		t.Errorf("%d records were cut under pressure, want the 2 committed ones", len(recs))
+	}
+}
