@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -238,6 +239,28 @@ func TestReplicaWithASlowDiskDropsData(t *testing.T) {
 		if time.Sleep(time.Minute); traffic > 1.5 || downloaded.Load() > 0 {
 			t.Errorf("the disk moved %.2f bytes per byte, and %d bytes were downloaded", traffic, downloaded.Load())
 		}
+	})
+}
+
+// The journal overwrites segments before the cleaner has a spare for them. A busy replica would only drop
+// that data again, so it does not fetch it.
+func TestBusyReplicaDoesNotFetchWhatItLost(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	withPair(t, 1<<20, 16, 90, func(t *testing.T, p *pairRig) {
+		p.overwrite(busyRate, p.size()/2, 64<<10)
+		downloaded := p.countDownloads()
+		p.replica.setFault(func(op vfs.Op, name string) error {
+			if op == vfs.OpRead || op == vfs.OpWrite && strings.Contains(name, journal.PoolPrefix) {
+				time.Sleep(300 * time.Millisecond)
+			}
+			return nil
+		})
+		p.overwrite(busyRate, p.size(), 64<<10)
+		p.replica.fault.Store(nil)
+		if time.Sleep(time.Minute); downloaded.Load() > 0 {
+			t.Errorf("%d bytes were downloaded", downloaded.Load())
+		}
+		p.readAll()
 	})
 }
 

@@ -122,6 +122,10 @@ func (t *Tier) skip(x extent.Extent) {
 	if t.disk.Pinned() > 0 { // see Refill
 		return
 	}
+	if n.cleaner.shedding.Load() && t.isSheddable(0) { // only the working set is worth a download
+		t.Rewarm()
+		return
+	}
 	now := time.Now()
 	n.lastSkip.Store(&now)
 	f.mu.Lock()
