@@ -19,7 +19,7 @@ type limited struct {
 // WithLimit returns b with at most n (at least 1) calls under way at once. A call waits for
 // its turn until its ctx ends; it fails with ErrTransient then, and nothing was sent.
 // The volumes of a cache.Engine get equal shares, and their reads go before background work.
-// If n is at least 32, small reads for the commands of such volumes may bring the calls up to 256.
+// If n is at least 32, small reads of such volumes may bring the calls up to 256.
 //
 // While the store throttles a kind of request (see Throttled), calls of that kind are also spaced out
 // to the rate that it accepts. Reads go first then too, and background work keeps a quarter.

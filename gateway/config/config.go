@@ -111,7 +111,7 @@ type Bucket struct {
 	// SingleWriter accepts a store that has no conditional writes: the operator
 	// vouches that no other node writes to the prefix.
 	SingleWriter bool `yaml:"single_writer"`
-	// Requests bounds the requests in flight. At the default or above, hosts' small reads may
+	// Requests bounds the requests in flight. At the default or above, small reads may
 	// raise their number to 256.
 	Requests int `yaml:"requests"`
 	// SSE, SSEKMSKeyID and StorageClass apply to new objects in every S3 bucket of the node.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
-	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // A fetch that cannot start at once waits in a queue of its volume and priority. The queues of a lane
@@ -86,7 +85,10 @@ func (f *Fetcher) countRetry(n int) {
 
 // hasExtraLocked reports whether a fetch may run beyond the bucket's limit.
 func (f *Fetcher) hasExtraLocked(g *fetch) bool {
-	return g.pri == demand && g.n*volumelog.MaxFrameBytes <= fair.SmallReadBytes && f.extra < int(f.timing.extra)
+	if g.pri != demand {
+		return f.mayWidenLocked(g)
+	}
+	return g.isSmall() && f.extra < int(f.timing.extra)
 }
 
 func (f *Fetcher) hasRoomLocked(g *fetch) bool {
@@ -99,5 +101,7 @@ func (f *Fetcher) hasRoomLocked(g *fetch) bool {
 	case f.waiting[0] > 0:
 		return false
 	}
-	return used == 0 || f.gets[0]+f.gets[1] < f.requests*3/4 && used+wireBytes(g.n) <= f.timing.limit
+	share := backgroundShare(f.requests)
+	hasRequest := f.gets[0]+f.gets[1]-f.width.running < share || f.gets[0] < share && f.hasExtraLocked(g)
+	return used == 0 || hasRequest && used+wireBytes(g.n) <= f.timing.limit
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // stepLines are looked up and requested together.
@@ -86,10 +87,10 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	if err != nil {
 		return 0, err
 	}
-	req := t.load(ctx, plan.missing, pri)
-	if err = req.wait(ctx); errors.Is(err, errNotCached) { // a retry would download it all again
+	fetched, err = t.loadLines(ctx, plan.missing, pri)
+	if errors.Is(err, errNotCached) { // a retry would download it all again
 		*p = setPass{}
-		return req.bytes, nil
+		return fetched, nil
 	} else if err != nil && !home.IsUnreadable(err) {
 		return 0, err
 	}
@@ -99,7 +100,23 @@ func (t *Tier) step(ctx context.Context, p *setPass, budget int64) (fetched int6
 	} else {
 		p.onceRoom -= plan.space
 	}
-	return req.bytes, nil
+	return fetched, nil
+}
+
+// loadLines fetches parts, and returns the size of their frames. It repeats failed GETs for as long as
+// others succeed. A long pass meets many failures, and its job would pause for longer after each.
+func (t *Tier) loadLines(ctx context.Context, missing []extent.Extent, pri priority) (int64, error) {
+	req := t.load(ctx, missing, pri)
+	err := req.wait(ctx)
+	for work.Unreachable(err) && backoff.Sleep(ctx, work.RetryFirst) == nil {
+		left := t.uncached(missing)
+		if bytesIn(left) >= bytesIn(missing) {
+			break
+		}
+		missing = left
+		err = t.load(ctx, missing, pri).wait(ctx)
+	}
+	return req.bytes, err
 }
 
 // rankHot gives the cached lines of a list their rank, and returns the priority and the room for the
