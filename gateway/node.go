@@ -244,7 +244,7 @@ func (n *Node) openDataDir(site catalog.Settings) (err error) {
 	n.events.Open(n.cfg.DataDir)
 	n.openLedger()
 	host.CheckMemory(n.events, n.cfg.Memory)
-	if text := n.cfg.MemoryWarning(); text != "" {
+	if text := n.cfg.MemoryAdvice(); text != "" {
 		n.events.Emit("warning", "memory_setting_low", uuid.Nil, text)
 	}
 	if n.file, err = catalog.OpenFile(n.cfg.DataDir); err != nil {

@@ -35,7 +35,7 @@ reported, and the exit status is then 2. To check the disks and the bucket, use 
 			for _, text := range append(settings.Warnings(), gateway.CertificateWarnings(settings)...) {
 				c.warn("%s", text)
 			}
-			if text := settings.MemoryWarning(); text != "" {
+			if text := settings.MemoryAdvice(); text != "" {
 				c.warn("%s", text)
 			}
 			return c.print(map[string]bool{"valid": true}, func(w io.Writer) { fmt.Fprintf(w, "%s is valid.\n", args[0]) })

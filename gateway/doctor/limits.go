@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 	"os"
+	"strings"
 
 	"golang.org/x/sys/unix"
 
@@ -28,8 +29,8 @@ func checkLimits(c *config.Config) []Finding {
 func judgeLimits(c *config.Config, who string, files uint64, memory units.Size) []Finding {
 	need := host.NeededFiles(c)
 	f := Finding{"open files", OK, fmt.Sprintf("%s may open %d, %d needed", who, files, need), ""}
-	if files < need+spareFiles {
-		f.Result, f.Remedy = Warning, fmt.Sprintf("raise the limit to at least %d (systemd: LimitNOFILE=, shell: ulimit -n)", need+spareFiles)
+	if enough := max(need+spareFiles, c.SuitableFiles()); files < enough {
+		f.Result, f.Remedy = Warning, fmt.Sprintf("raise the limit to at least %d (systemd: LimitNOFILE=, shell: ulimit -n)", enough)
 	}
 	if files < need {
 		f.Result = Failed
@@ -37,6 +38,10 @@ func judgeLimits(c *config.Config, who string, files uint64, memory units.Size) 
 	m := Finding{"memory", OK, fmt.Sprintf("%s may use %s, %s configured", who, memory.Human(), c.Memory.Human()), ""}
 	if memory < c.Memory {
 		m.Result, m.Remedy = Warning, "raise the limit (systemd: MemoryMax=), or lower memory in the configuration"
+	}
+	if advice := c.MemoryAdvice(); advice != "" {
+		detail, remedy, _ := strings.Cut(advice, ": ")
+		return []Finding{f, m, {"memory", Warning, detail, remedy}}
 	}
 	return []Finding{f, m}
 }

@@ -49,7 +49,7 @@ var impairments = map[string]advice{
 		"Less memory is available than is configured on %s, so the kernel may kill the gateway.", "Raise the limit, or lower the setting memory and restart.", "problem list --details",
 	},
 	"memory_setting_low": {
-		"The gateway may use more memory than is configured on %s.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
+		"The setting memory is too small for the read cache on %s, so the gateway may be slow or use more.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
 	"node_not_joined": {
 		"The gateway on %s is not a member of its cluster, and serves nothing.",

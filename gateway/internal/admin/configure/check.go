@@ -34,6 +34,9 @@ func (a *Service) CheckSettings(ctx context.Context, r api.ChangeSettings) (out 
 	}
 	out.Refusals = checkMachine(&now.Current, &was.Config, &next.Config)
 	out.Doubts = added(doubts(was), doubts(next))
+	if next.Config.MemoryWarning() == "" { // that is a doubt
+		out.Warnings = added([]string{was.Config.MemoryAdvice()}, []string{next.Config.MemoryAdvice()})
+	}
 	for _, key := range sitesettings.Named(r) {
 		if why := sitesettings.Exemption(&now.File, key); why != "" && !slices.Contains(r.Unset, key) {
 			out.Warnings = append(out.Warnings, fmt.Sprintf("the node keeps its own %s, because %s", key, why))
