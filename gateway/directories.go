@@ -13,6 +13,8 @@ import (
 
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/disks"
+	"github.com/isergate/isergate/gateway/internal/host"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // MountsFileText returns the mounts file (see config.MountsSuffix) for a complete configuration.
@@ -50,3 +52,9 @@ func (n *Node) checkDirectories(context.Context) error {
 	}
 	return nil
 }
+
+// RoomForReadCache returns how large a read cache the disk of a complete configuration can hold.
+func RoomForReadCache(c *config.Config) (units.Size, error) { return disks.RoomForReadCache(c) }
+
+// MemoryLimit returns the memory of this machine, or the lower limit of this process's control group.
+func MemoryLimit() units.Size { return host.MemoryLimit(os.Getpid()) }

@@ -24,6 +24,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/sitesetup"
 )
 
@@ -48,6 +49,8 @@ type setup struct {
 	aside   string        // see setProvisionalAside
 	final   config.Config // with the site's settings
 	priced  string        // where the prices come from
+
+	unusedRoom units.Size // on the disk, because the memory limits an automatic read cache
 }
 
 // keyFlags are the flags that set one configuration key. A further node has its site's values for defaults.
@@ -59,7 +62,7 @@ var keyFlags = []struct{ key, flag, value, usage string }{
 	{"cluster.zone", "zone", "", "failure domain"},
 	{"cache.journal", "journal", "4GiB", "journal size"},
 	{"cache.journal_dir", "journal-dir", "", "separate journal directory"},
-	{"cache.read_cache", "read-cache", "4GiB", "read cache size"},
+	{"cache.read_cache", "read-cache", "4GiB", "read cache size, or auto to fill its disk"},
 	{"cache.read_cache_dir", "read-cache-dir", "", "separate read cache directory"},
 	{"deletion_delay", "deletion-delay", "", "how long anything that a token deletes stays recoverable, such as 7d"},
 	{"webhook.url", "webhook", "", "URL that receives problems"},
@@ -75,14 +78,18 @@ With --join, it fetches the settings and keys from a running node, and joins its
 With --bucket and --key-file, it reads those of a lost site from the bucket, for "isergate recovery rebuild".
 Without these flags, it asks. It refuses to set up a new site in the bucket prefix of another.
 
+With --read-cache auto, the read cache gets the free space of its disk, less room for the journal and
+the maps. Further nodes then measure their own disks. Unless you set memory, it follows the size of the
+read cache, up to half of the machine's.
+
 For the installed service, it creates the directories, gives them to the service's user, and writes a
-systemd drop-in for those outside /var/lib/isergate. It also records their mount points: the node does
-not start while one is unmounted.
+systemd drop-in for those outside /var/lib/isergate, and for the limits that large sizes need. It also
+records their mount points: the node does not start while one is unmounted.
 
 If a check fails, it leaves no files. It overwrites nothing: existing keys are used, and the package's
 unused sample is renamed. With --if-not-exists on a configured node, it compares the given values with
 the node's files, and fails if one differs.`,
-		Example: `  isergate init --address 10.0.0.1 --bucket 's3://my-bucket/site1?region=eu-central-1' --set memory=4GiB
+		Example: `  isergate init --address 10.0.0.1 --bucket 's3://my-bucket/site1?region=eu-central-1' --read-cache auto
   ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2
   ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2 --replace gw2`,
 	}
@@ -124,7 +131,8 @@ the node's files, and fails if one differs.`,
 		if s.aside != "" {
 			c.note("the earlier configuration was never started, and is now in %s", s.aside)
 		}
-		return c.print(map[string]string{"config": file, "prices": s.priced}, func(w io.Writer) { s.printNextSteps(w, file) })
+		result := map[string]string{"config": file, "prices": s.priced, "read_cache": s.final.Cache.ReadCache.String(), "memory": s.final.Memory.String()}
+		return c.print(result, func(w io.Writer) { s.printNextSteps(w, file) })
 	})
 	return cmd
 }
@@ -179,6 +187,7 @@ func (s *setup) printNextSteps(w io.Writer, file string) {
 	}
 	fmt.Fprintf(w, "Wrote %s. %s\n%s\n", file, s.clientAdvice(), s.priced)
 	s.printValues(w)
+	s.printSizes(w, file)
 	if s.origin == "" {
 		fmt.Fprintln(w, "Keep a copy of master.key outside the site: encrypted volumes and a rebuild of the site need it.")
 	}
@@ -266,7 +275,7 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 
 // prepareService gives the service its directories, and warns of what it still lacks.
 func (s *setup) prepareService(settings *config.Config) error {
-	if err := s.machine.Grant(settings); err != nil {
+	if err := s.machine.Grant(settings, service.LimitsFor(settings, machineMemory())); err != nil {
 		return err
 	}
 	for _, f := range checkRights(settings, true, false) {

@@ -49,6 +49,9 @@ func (s *setup) checkFlags() error {
 	if err := s.apply(d); err != nil {
 		return err
 	}
+	if asksForAuto(d) {
+		d.Delete(readCacheKey)
+	}
 	text, err := d.Text()
 	if _, _, faults := config.Parse(text); len(faults) > 0 {
 		return fmt.Errorf("%s: %s", faults[0].Key, faults[0].Text)
@@ -116,6 +119,9 @@ func (s *setup) document() (text []byte, settings config.Config, _ error) {
 	if d.Get("bucket.url") == "" {
 		return nil, settings, errors.New("no bucket: give a URL such as s3://my-bucket/site1?region=eu-central-1")
 	}
+	if err := s.chooseSizes(d); err != nil {
+		return nil, settings, err
+	}
 	if text, err = d.Text(); err != nil {
 		return nil, settings, err
 	}
@@ -133,7 +139,7 @@ func completeSettings(text []byte) (config.Config, error) {
 
 // printValues repeats the main settings and those of --set in words, so that a misread unit shows.
 func (s *setup) printValues(w io.Writer) {
-	keys := []string{"cache.journal", "cache.read_cache", "deletion_delay", "encryption.default"}
+	keys := []string{"cache.journal", "cache.read_cache", "deletion_delay", "encryption.default", "memory"}
 	for _, text := range s.assignments {
 		key, _, _ := strings.Cut(text, "=")
 		if key = strings.TrimSpace(key); !slices.Contains(keys, key) && slices.Contains(config.Keys(), key) {

@@ -137,6 +137,8 @@ func (q *interviewer) askFlag(ctx context.Context, name string, inherited bool) 
 	usual := f.Value.String()
 	if inherited {
 		usual = sitesValue
+	} else if name == "read-cache" && q.typed {
+		usual = autoSize
 	}
 	q.ask(ctx, f.Usage, usual, func(answer string) error {
 		if f.Changed = answer != sitesValue; !f.Changed {

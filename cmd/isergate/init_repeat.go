@@ -78,6 +78,9 @@ func (s *setup) differingSettings(text []byte, has, inForce config.Config) (foun
 	if err := s.applyFlags(d, s.flags.Changed); err != nil {
 		return nil, err
 	}
+	if asksForAuto(d) { // any size matches, because the free space has changed since
+		d.Set(readCacheKey, old.Get(readCacheKey))
+	}
 	if text, err = d.Text(); err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -70,7 +69,7 @@ func UnmovedJournal(c *config.Config) (found []Finding) {
 func CheckSpace(c *config.Config) (found []Finding) {
 	journal, reads := cmp.Or(c.Cache.JournalDir, c.DataDir), cmp.Or(c.Cache.ReadCacheDir, c.DataDir)
 	growth := map[uint64]units.Size{}
-	forJournal, forReads := c.Cache.Journal-used(filepath.Join(journal, "journal")), c.Cache.ReadCache-used(filepath.Join(reads, "readcache"))
+	forJournal, forReads := c.Cache.Journal-disks.Used(filepath.Join(journal, "journal")), c.Cache.ReadCache-disks.Used(filepath.Join(reads, "readcache"))
 	if journal == reads {
 		forReads += min(0, forJournal) // the cache keeps segments in the journal's directory
 	}
@@ -97,17 +96,6 @@ func CheckSpace(c *config.Config) (found []Finding) {
 		found = append(found, f)
 	}
 	return found
-}
-
-// used returns the size of a file, or of the readable files in a directory.
-func used(path string) (size units.Size) {
-	_ = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil && !info.IsDir() {
-			size += units.Size(info.Size())
-		}
-		return nil
-	})
-	return size
 }
 
 func checkSync(dir string) Finding {

@@ -114,6 +114,21 @@ func (d *Document) Set(key, value string) {
 	d.put(key, n)
 }
 
+// Comment returns the comment on the line of a key's value, with its "#".
+func (d *Document) Comment(key string) string {
+	if n := d.find(key); n != nil {
+		return n.LineComment
+	}
+	return ""
+}
+
+// SetComment puts a comment after the value of a key that has one. A new value removes it.
+func (d *Document) SetComment(key, comment string) {
+	if n := d.find(key); n != nil {
+		n.LineComment = comment
+	}
+}
+
 // SetList gives a key a list of values.
 func (d *Document) SetList(key string, values ...string) {
 	list := &yaml.Node{Kind: yaml.SequenceNode}

@@ -58,7 +58,7 @@ func newGuideSite(t *testing.T, webhook string) *guideSite {
 			flags += " --" + listener + "-port " + strings.TrimPrefix(address, "127.0.0.1:")
 		}
 		if name == "gw1" { // the others get these from the site
-			flags += " --journal 256MiB --read-cache 256MiB"
+			flags += " --journal 256MiB"
 		}
 		s.edits[name] = strings.NewReplacer("/etc/", root+"/etc/", "isergate init", "isergate init"+flags)
 	}

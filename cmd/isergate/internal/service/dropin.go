@@ -47,17 +47,18 @@ func (u Unit) grant(dirs ...string) (unit, service []string) {
 	return unit, service
 }
 
-// dropIn returns the content of DropIn for dirs, or "" if the service needs none.
-func (u Unit) dropIn(dirs []string) (string, error) {
+// dropIn returns the content of DropIn for dirs and limits, or "" if the service needs none.
+func (u Unit) dropIn(dirs []string, limits Limits) (string, error) {
 	dirs = slices.DeleteFunc(slices.Clone(dirs), func(dir string) bool { return within(dir, Home) && within(resolve(dir), Home) })
 	for _, dir := range dirs {
 		if both := dir + resolve(dir); !utf8.ValidString(both) || strings.ContainsFunc(both, unicode.IsControl) {
 			return "", fmt.Errorf("a systemd unit cannot name the directory %q: use a path without control characters", dir)
 		}
 	}
-	if len(dirs) == 0 {
+	unit, service := u.grant(dirs...)
+	service = append(service, limits.settings()...)
+	if len(service) == 0 {
 		return "", nil
 	}
-	unit, service := u.grant(dirs...)
 	return dropInHeader + "[Unit]\n" + strings.Join(unit, "\n") + "\n\n[Service]\n" + strings.Join(service, "\n") + "\n", nil
 }

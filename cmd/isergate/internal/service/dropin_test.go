@@ -19,7 +19,7 @@ func FuzzDropIn(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, dir string) {
 		dir = filepath.Join("/", dir)
-		text, err := shippedUnit("").dropIn([]string{dir})
+		text, err := shippedUnit("").dropIn([]string{dir}, Limits{})
 		if err != nil || strings.Contains(dir, ":/") { // lists takes that for a bind mount
 			return
 		}
@@ -34,10 +34,10 @@ func TestDropInFollowsLinks(t *testing.T) {
 	if err := os.Symlink("/usr/share", link); err != nil {
 		t.Fatal(err)
 	}
-	if text, _ := shippedUnit("").dropIn([]string{link + "/new"}); !strings.Contains(text, "RequiresMountsFor=/usr/share/new\n") || !strings.Contains(text, "ReadWritePaths=-/usr/share/new\n") {
+	if text, _ := shippedUnit("").dropIn([]string{link + "/new"}, Limits{}); !strings.Contains(text, "RequiresMountsFor=/usr/share/new\n") || !strings.Contains(text, "ReadWritePaths=-/usr/share/new\n") {
 		t.Error(text)
 	}
-	if text, err := shippedUnit("").dropIn([]string{Home, Home + "/journal"}); text != "" || err != nil {
+	if text, err := shippedUnit("").dropIn([]string{Home, Home + "/journal"}, Limits{}); text != "" || err != nil {
 		t.Errorf("the default directories: %q, %v", text, err)
 	}
 }
@@ -45,7 +45,7 @@ func TestDropInFollowsLinks(t *testing.T) {
 func TestSystemdReadsTheDropIn(t *testing.T) {
 	testtier.System.Only(t)
 	testtier.System.Need(t, "systemd-analyze")
-	text, err := shippedUnit("").dropIn(awkwardDirs)
+	text, err := shippedUnit("").dropIn(awkwardDirs, Limits{})
 	unit := filepath.Join(t.TempDir(), "sample.service")
 	if err := errors.Join(err, os.WriteFile(unit, []byte(text+"ExecStart=/bin/true\n"), 0o644)); err != nil {
 		t.Fatal(err)

@@ -63,13 +63,13 @@ func (p *Preparation) mkdir(dir string, mode os.FileMode) error {
 
 // Grant gives the service its empty directories and the files beside its configuration, and writes
 // DropIn. A directory with content may be somebody else's, so it keeps its owner, and Check reports it.
-func (p *Preparation) Grant(c *config.Config) error {
+func (p *Preparation) Grant(c *config.Config, limits Limits) error {
 	unit, dirs := readUnit(unitDirs, DropIn), Directories(c)
 	user, noUser := unit.User() // Check reports a missing user
 	if unit == nil {            // it may be installed later
 		unit = Unit{"ProtectHome": {"yes"}, "PrivateTmp": {"yes"}}
 	}
-	text, err := unit.dropIn(dirs)
+	text, err := unit.dropIn(dirs, limits)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (p *Preparation) Grant(c *config.Config) error {
 		return fmt.Errorf("cannot let the service write to its directories: %w: run as root", err)
 	}
 	if text != "" {
-		p.Note("wrote %s, which lets the service use its directories", DropIn)
+		p.Note("wrote %s, which lets the service use its directories and sets its limits", DropIn)
 	}
 	if err := reload(); err != nil {
 		p.Warn(`cannot reload systemd: %v: run "systemctl daemon-reload" before you start the node`, err)
