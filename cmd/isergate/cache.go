@@ -80,7 +80,11 @@ func prefetchState(v api.Volume) string {
 	case p.Error != "":
 		return p.Error
 	case !p.Running:
-		return fmt.Sprintf("complete, %s cached, %s of it fetched", size(p.DoneBytes), size(p.FetchedBytes))
+		text := fmt.Sprintf("complete, %s cached, %s of it fetched", size(p.DoneBytes), size(p.FetchedBytes))
+		if p.DoneBytes < v.SizeBytes {
+			text += "; the rest of the volume was empty, or still in the journal"
+		}
+		return text
 	case p.TotalBytes == 0:
 		return "started"
 	}
@@ -101,6 +105,9 @@ func printCache(w io.Writer, v api.Volume) {
 	text := fmt.Sprintf("%s, %s resident", c.Mode, size(c.ResidentBytes))
 	if c.HitRatio != nil {
 		text += fmt.Sprintf(", hit ratio %.1f%% of %s read", *c.HitRatio*100, size(c.HitBytes+c.MissBytes))
+	}
+	if c.ReadFetchedBytes > 0 {
+		text += fmt.Sprintf("; reads and read-ahead downloaded %s", size(c.ReadFetchedBytes))
 	}
 	row(w, "Read cache", text)
 	if c.PinError != "" {

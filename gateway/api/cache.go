@@ -22,6 +22,9 @@ type VolumeCache struct {
 	MissBytes     int64     `json:"miss_bytes"`
 	HitRatio      *float64  `json:"hit_ratio"`          // 0 to 1; null before the first read
 	Prefetch      *Prefetch `json:"prefetch,omitempty"` // the running one, or the last
+	// ReadFetchedBytes is the data that reads have downloaded, including read-ahead. Data that
+	// arrives before its read counts as a hit, so this can far exceed MissBytes.
+	ReadFetchedBytes int64 `json:"read_fetched_bytes,omitempty"`
 }
 
 // Prefetch is the progress of loading a volume into the read cache.

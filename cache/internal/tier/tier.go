@@ -55,8 +55,8 @@ type Tier struct {
 	keeper    keeper
 	demoted   atomic.Bool // see SetOwned
 
-	hits, misses atomic.Int64 // bytes
-	reader       atomic.Value // the meter.Job of the last miss, for which read-ahead also counts
+	hits, misses, readFetches atomic.Int64 // bytes
+	reader                    atomic.Value // the meter.Job of the last miss, for which read-ahead also counts
 
 	cachedSteps atomic.Int32 // see cachedStepsToRest
 	cachedReads atomic.Int64 // see cachedReadsToRest
@@ -157,6 +157,7 @@ type Status struct {
 	HitBytes, MissBytes, ResidentBytes int64
 	Pinned                             bool
 	Prefetch                           PrefetchStatus
+	ReadFetchedBytes                   int64
 }
 
 // Status does no I/O.
@@ -167,7 +168,7 @@ func (t *Tier) Status() Status {
 	}
 	return Status{
 		HitBytes: t.hits.Load(), MissBytes: t.misses.Load(), ResidentBytes: min(resident, t.env.Size.Load()),
-		Pinned: t.disk.Pinned() > 0, Prefetch: t.prefetch.snapshot(),
+		Pinned: t.disk.Pinned() > 0, Prefetch: t.prefetch.snapshot(), ReadFetchedBytes: t.readFetches.Load(),
 	}
 }
 

@@ -61,6 +61,7 @@ func (v *Volume) describeCache(entry *catalog.Volume) api.VolumeCache {
 	}
 	s := engine.CacheStatus()
 	out.ResidentBytes, out.HitBytes, out.MissBytes = s.ResidentBytes, s.HitBytes, s.MissBytes
+	out.ReadFetchedBytes = s.ReadFetchedBytes
 	if read := s.HitBytes + s.MissBytes; read > 0 {
 		out.HitRatio = new(float64(s.HitBytes) / float64(read))
 	}
