@@ -213,16 +213,28 @@ func (r *Recorder) endBurst() {
 	switch b := &r.burst; {
 	case b.isProvenStart():
 		r.listStart()
-		if r.starts, _ = WithStart(r.starts, b.lines); slices.Equal(r.starts[0], b.lines) {
+		var displaced []uint32
+		r.starts, _, displaced = withStart(r.starts, b.lines)
+		if slices.Equal(r.starts[0], b.lines) {
 			r.loads = [maxStarts]startLoad{}
 		}
-	case !b.overflows && !b.afterScan && len(b.lines) > 0:
-		if added := len(b.lines) - b.seen.count(r.recent); added > 0 {
-			r.recent = joinRecent(b.lines, r.recent)
-			r.news.Lines += added
+		if len(displaced) <= maxRecentLines { // a longer burst would have been a scan
+			r.addRecent(displaced)
 		}
+	case !b.overflows && !b.afterScan:
+		r.addRecent(b.lines)
 	}
 	r.burst = burst{}
+}
+
+func (r *Recorder) addRecent(lines []uint32) {
+	if len(lines) == 0 {
+		return
+	}
+	if added := len(lines) - SetOf(lines).count(r.recent); added > 0 {
+		r.recent = joinRecent(lines, r.recent)
+		r.news.Lines += added
+	}
 }
 
 // Starts returns List.Starts.
