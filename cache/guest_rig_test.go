@@ -29,18 +29,32 @@ import (
 const (
 	guestRegion = 4 << 20                // a guest's disk has data in each region of this size that it reads from
 	commandTime = 100 * time.Microsecond // of a cached read
-	byteTime    = 8 * time.Nanosecond    // 1 Gbit/s
 )
 
 // linkedBucket is a node's view of a bucket that is roundTrip away. Its downloads share one link.
 type linkedBucket struct {
 	objectstore.Bucket
+	link                   guestLink
 	gets, listRequests     atomic.Int64
+	downloaded             atomic.Int64 // bytes
 	hidesLists, failsLists atomic.Bool
 	lastCharge             atomic.Value // of a ranged GET
 
 	mu       sync.Mutex
 	linkFree time.Time
+	rng      rand.PCG
+}
+
+// guestLink describes the way to the bucket.
+type guestLink struct {
+	mbits  int
+	jitter time.Duration // the mean of an exponentially distributed delay that is added to each request
+}
+
+func (b *linkedBucket) latency() time.Duration {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return roundTrip + time.Duration(rand.New(&b.rng).ExpFloat64()*float64(b.link.jitter))
 }
 
 func isWorkingSet(key string) bool { return strings.Contains(key, "working-sets/") }
@@ -49,10 +63,11 @@ func (b *linkedBucket) transfer(ctx context.Context, key string, bytes int) erro
 	if isWorkingSet(key) {
 		b.listRequests.Add(1)
 	}
-	err := backoff.Sleep(ctx, roundTrip)
+	b.downloaded.Add(int64(bytes))
+	err := backoff.Sleep(ctx, b.latency())
 	for ; bytes > 0 && err == nil; bytes -= 64 << 10 {
 		b.mu.Lock()
-		wait := max(time.Until(b.linkFree), 0) + time.Duration(min(bytes, 64<<10))*byteTime
+		wait := max(time.Until(b.linkFree), 0) + time.Duration(min(bytes, 64<<10)*8000/b.link.mbits)
 		b.linkFree = time.Now().Add(wait)
 		b.mu.Unlock()
 		err = backoff.Sleep(ctx, wait)
@@ -106,11 +121,12 @@ type guestSite struct {
 	t      *testing.T
 	bucket *objectstore.Mem
 	prices Prices
-	memory int64 // for the frames of a small cache, beside which the default would be a second one
+	link   guestLink // of new nodes
+	memory int64     // for the frames of a small cache, beside which the default would be a second one
 }
 
 func newGuestSite(t *testing.T) *guestSite {
-	return &guestSite{t, objectstore.NewMem(), Prices{0.023, 0.005, 0.0004, 0.09}, 32 << 20}
+	return &guestSite{t, objectstore.NewMem(), Prices{0.023, 0.005, 0.0004, 0.09}, guestLink{mbits: 1000}, 32 << 20}
 }
 
 // guestNode is an engine with the default settings for reads.
@@ -125,7 +141,7 @@ type guestNode struct {
 
 // node starts a node with an empty cache. A size of 0 is the default.
 func (s *guestSite) node(cacheBytes int64) *guestNode {
-	n := &guestNode{t: s.t, bucket: &linkedBucket{Bucket: s.bucket}, metrics: prometheus.NewRegistry()}
+	n := &guestNode{t: s.t, bucket: &linkedBucket{Bucket: s.bucket, link: s.link}, metrics: prometheus.NewRegistry()}
 	n.limited = objectstore.WithLimit(n.bucket, 32)
 	var memory int64
 	if cacheBytes > 0 && cacheBytes <= 256<<20 {

@@ -90,6 +90,9 @@ func TestGuestBoots(t *testing.T) {
 		id, n := s.disk(boot, 0), s.node(0)
 		v := n.restore(id)
 		n.play(v, boot).want(t, "first boot", 220, 280)
+		if share := float64(n.bucket.downloaded.Load()) / float64(n.fetched()); share < 0.5 || share > 0.6 {
+			t.Errorf("the data is compressed to %.2f, but the published figures assume half", share)
+		}
 		time.Sleep(30 * time.Second)
 		revision := v.WorkingSetRevision()
 		n.stop()

@@ -1,6 +1,7 @@
 package tier
 
 import (
+	"math/bits"
 	"slices"
 	"time"
 
@@ -15,9 +16,8 @@ const (
 	// aroundBytes is the usual size of the aligned region that is fetched around a miss. File systems keep
 	// the files of a directory close together, but programs read them in any order.
 	aroundBytes = 1 << 20
-	// A slow link reduces the region. A miss below minAround, with ampleCredit, may enlarge it.
+	// A slow link or little credit reduces the region. Only a miss below minAround may enlarge it.
 	minAround, maxAround = aroundBytes / 4, aroundBytes * 2
-	ampleCredit          = maxCredit * 3 / 4
 	// maxScatteredFrames limits the frames of a region that hold little of its data. Each needs a GET.
 	maxScatteredFrames = 8
 )
@@ -25,30 +25,56 @@ const (
 // around returns guesses to fetch together with the missing parts of a read, and pays for them.
 func (t *Tier) around(missing []want) (guesses []want) {
 	first, last := &missing[0].part, &missing[len(missing)-1].part
-	size := t.fetcher.aroundLimit()
-	if size == 0 || !t.node.disk.Up() || t.node.diskRefused.Load() || t.Isolated() {
+	if !t.node.disk.Up() || t.node.diskRefused.Load() || t.Isolated() {
 		return nil
 	}
-	available := t.creditAt(int64(first.Start) * work.SectorBytes)
-	if available < aroundBytes {
+	budget := t.budgetAt(int64(first.Start) * work.SectorBytes)
+	if budget.bytes < minAround {
 		return nil
-	} else if available < ampleCredit || (last.End()-first.Start)*work.SectorBytes >= minAround {
+	}
+	size := min(budget.bytes, t.fetcher.aroundLimit(budget.concurrent))
+	if size < minAround {
+		return nil
+	}
+	if (last.End()-first.Start)*work.SectorBytes >= minAround {
 		size = min(size, aroundBytes)
 	}
 	const line = readcache.LineSectors
-	region := uint64(size) / work.SectorBytes
+	region := uint64(1) << (bits.Len64(uint64(size)) - 1) / work.SectorBytes
 	roundUp := func(sector, unit uint64) uint64 {
 		return min((sector+unit-1)/unit*unit, uint64(t.env.Size.Load())/work.SectorBytes)
 	}
 	from, to := first.Start/line*line, roundUp(last.End(), line)
 	before, _ := t.lookupClean(from/region*region, from%region, t.home.LookupLocal) // after an error, it guesses less
 	after, _ := t.lookupClean(to, roundUp(to, region)-to, t.home.LookupLocal)
-	parts, frames := t.worthFetching(slices.Concat(before, after))
+	list := slices.Concat(before, after)
+	if budget.displaces && t.isPatchy(list) {
+		return nil
+	}
+	parts, frames := t.worthFetching(list)
 	t.spend(int64(frames) * volumelog.FramePayload)
 	for _, x := range parts {
 		guesses = append(guesses, want{part: x, guess: true})
 	}
 	return guesses
+}
+
+// isPatchy reports whether over a quarter of a region is cached, in more than one place. Its gaps are then
+// what the cache has evicted, and are no likelier to be read than what a guess would evict in turn.
+func (t *Tier) isPatchy(region []extent.Extent) bool {
+	var all, cached, end uint64
+	places := 0
+	for x := range partsOf(region...) {
+		all += x.Sectors
+		if !t.isIndexed(x) {
+			continue
+		}
+		if places == 0 || x.Start != end {
+			places++
+		}
+		cached, end = cached+x.Sectors, x.End()
+	}
+	return places > 1 && cached > all/4
 }
 
 // worthFetching returns the parts of list that are neither cached nor being fetched, and counts their
@@ -81,14 +107,14 @@ func (t *Tier) isWithAncestor(x extent.Extent) bool {
 	})
 }
 
-// aroundLimit returns the largest region that would delay no read much, or 0.
-func (f *Fetcher) aroundLimit() int64 {
+// aroundLimit returns the largest region that would delay no read much.
+func (f *Fetcher) aroundLimit(concurrent bool) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.waiting[0] > 0 || f.buffers[0] >= f.memory/6 || f.failures > 0 {
 		return 0
 	}
-	return max(f.timing.around, minAround)
+	return f.timing.link.region(time.Now(), concurrent)
 }
 
 // guessBuffer returns by how much guesses have enlarged the buffer of a demand fetch. That has an
@@ -98,22 +124,4 @@ func (g *fetch) guessBuffer() int64 {
 		return 0
 	}
 	return wireBytes(g.n) - wireBytes(max(g.n-g.guessed/volumelog.FramePayload, 1))
-}
-
-// adaptAround sizes the region so that its transfer adds at most a round trip and 60 ms to a miss.
-func (t *fetchTiming) adaptAround(bytes int64, took time.Duration) {
-	if bytes <= minAround {
-		t.fastest += t.fastest / 16 // the route may have changed
-	}
-	if t.fastest == 0 || took < t.fastest {
-		t.fastest = took
-	}
-	region, transfer, limit := max(t.around, minAround), took-t.fastest, t.fastest+60*time.Millisecond
-	switch {
-	case bytes < region/4 || bytes > 2*region:
-	case transfer > limit:
-		t.around = region / 2
-	case transfer <= limit/2:
-		t.around = min(2*region, maxAround)
-	}
 }

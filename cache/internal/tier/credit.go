@@ -16,26 +16,35 @@ const (
 	maxOverdraft = 512 << 20
 	// freeFactor multiplies waitBytes and maxOverdraft where downloads are free.
 	freeFactor = 2
+	// lapseTime is the time in which the largest possible debt lapses.
+	lapseTime = 12 * time.Hour
 )
 
 // credit pays for a volume's speculation, both read-ahead and fetches around misses. Tier.hostMu guards it.
 type credit struct {
-	spent int64 // bytes, less what good guesses have earned; never negative
+	spent  int64     // bytes, less what good guesses have earned; never negative
+	lapsed time.Time // when time last reduced spent
 
 	// As of the last miss.
 	limit, overdraft int64
 	free             bool // downloads
 
-	misses [4]int64 // the offsets of the latest
+	misses  [4]int64 // the offsets of the latest
+	overlap float64  // moving average of the other reads that were waiting at a miss
 }
 
-// setTerms adapts the credit to the cache and the prices. A debt beyond them lapses, because a volume
-// that does not speculate could hardly repay it.
-func (c *credit) setTerms(cache readcache.DiskUsage, freeDownloads bool) {
+// setTerms adapts the credit to the cache and the prices. A debt beyond them lapses at once, and the rest
+// with time, because a volume that does not speculate could hardly repay it.
+func (c *credit) setTerms(now time.Time, cache readcache.DiskUsage, freeDownloads bool) {
 	c.free = freeDownloads
 	c.limit = min((cache.Capacity-cache.Pinned)/8, maxCredit)
 	c.overdraft = min(max(cache.Capacity-cache.Used-maxCredit, 0), c.scaled(maxOverdraft))
-	c.spent = min(c.spent, c.limit+c.overdraft)
+	most := c.limit + c.overdraft
+	c.spent = min(c.spent, most)
+	if passed := min(now.Sub(c.lapsed), lapseTime); passed >= time.Minute {
+		c.spent = max(c.spent-most*int64(passed/time.Second)/int64(lapseTime/time.Second), 0)
+		c.lapsed = now
+	}
 }
 
 func (c *credit) scaled(bytes int64) int64 {
@@ -52,7 +61,8 @@ func (c *credit) earn(lines int64) {
 }
 
 // noteMiss refunds a line for a miss that a guess would have saved, so that a volume without credit can recover.
-func (c *credit) noteMiss(off int64) {
+func (c *credit) noteMiss(off int64, othersWaiting int32) {
+	c.overlap += (float64(othersWaiting) - c.overlap) / 8
 	near := func(other int64) bool {
 		return other/aroundBytes == off/aroundBytes && other/lineBytes != off/lineBytes
 	}
@@ -72,15 +82,27 @@ func (c *credit) window(run int64) int64 {
 	return max(least, min(run*run/equalAt, run/2+max(c.limit-c.spent, 0))) / lineBytes * lineBytes
 }
 
-// creditAt notes a miss, and returns what a fetch around it may spend.
-func (t *Tier) creditAt(off int64) int64 {
+// guessBudget says what a fetch around a miss may do.
+type guessBudget struct {
+	bytes      int64 // the largest region that the credit pays for
+	concurrent bool  // the volume's misses usually overlap
+	displaces  bool  // a guess evicts data that would cost money to fetch again
+}
+
+// budgetAt notes a miss. The region shrinks with the credit, because the nearest lines are the best guesses.
+func (t *Tier) budgetAt(off int64) guessBudget {
 	usage, free := t.node.Usage(), t.freeDownloads()
 	t.hostMu.Lock()
 	defer t.hostMu.Unlock()
 	c := &t.credit
-	c.setTerms(usage, free)
-	c.noteMiss(off)
-	return c.limit + c.overdraft - c.spent
+	c.setTerms(time.Now(), usage, free)
+	c.noteMiss(off, t.waiting.Load()-1)
+	left := c.limit + c.overdraft - c.spent
+	return guessBudget{
+		bytes:      max(left/16, min(left, minAround)),
+		concurrent: c.overlap > 0.5,
+		displaces:  !free && usage.Capacity-usage.Used < c.limit,
+	}
 }
 
 // egress is a recent answer of Host.FreeDownloads, which is too slow for every miss.

@@ -49,8 +49,7 @@ type fetchTiming struct {
 	extra   float64                    // fetches that may run beyond the limit
 	setback time.Time                  // when extra was last halved
 	credit  int                        // for hedges
-	fastest time.Duration              // of the recent GETs
-	around  int64                      // see adaptAround
+	link    linkSpeed
 }
 
 // adaptLocked learns from a GET. Read-ahead grows with latency, unless the link is saturated: more
@@ -64,7 +63,9 @@ func (f *Fetcher) adaptLocked(g *fetch, took time.Duration, err error) {
 		t.limit = min(t.limit+wireBytes(g.n), f.memory)
 	}
 	if err == nil {
-		t.adaptAround(int64(g.n)*volumelog.FramePayload, took)
+		if g.pri == demand { // background fetches fill any link
+			t.link.observe(time.Now(), g.n, took)
+		}
 		t.credit = min(t.credit+1, hedgeBurst*hedgeCost)
 		for _, average := range []*time.Duration{&t.latency, &t.bySize[sizeClass(g.n)]} {
 			if *average == 0 {

@@ -29,16 +29,3 @@ func TestRetriesCountAgainstTheLimit(t *testing.T) {
 		}
 	}
 }
-
-func TestRegionAroundAMissFollowsTheLink(t *testing.T) {
-	var timing fetchTiming
-	for _, c := range []struct{ mbits, want int64 }{{1000, maxAround}, {10, minAround}, {100, aroundBytes}} {
-		for range 8 {
-			bytes := max(timing.around, minAround)
-			timing.adaptAround(bytes, 30*time.Millisecond+time.Duration(bytes*8/c.mbits)*time.Microsecond)
-		}
-		if got := max(timing.around, minAround); got != c.want {
-			t.Errorf("%d bytes at %d Mbit/s, want %d", got, c.mbits, c.want)
-		}
-	}
-}

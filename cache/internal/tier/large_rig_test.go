@@ -145,7 +145,7 @@ func (idleHost) FreeDownloads() bool { return true }
 func (c *largeCache) miss(n int64) {
 	t, x := c.tiers[largeVolume(n)], extent.Extent{Kind: extent.Data, Start: 1<<36 + uint64(n)<<10, Sectors: 8, LSN: 1}
 	t.fromDiskOrPool(context.Background(), []extent.Extent{x}, []readcache.Piece{{Sector: x.Start, Version: 1, Data: c.buffer}}, peeking)
-	t.creditAt(int64(x.Start) * extent.SectorSize)
+	t.budgetAt(int64(x.Start) * extent.SectorSize)
 }
 
 // hit reads a block of a file of the pool.

@@ -170,6 +170,8 @@ func (t *Tier) ReadBucket(ctx context.Context, r *Request) error {
 	bytes := bytesIn(r.parts)
 	t.awaited.Add(bytes)
 	defer t.awaited.Add(-bytes)
+	t.waiting.Add(1)
+	defer t.waiting.Add(-1)
 	for guess := job == meter.Read; ; guess = false {
 		var wants []want
 		for i := range r.pieces {

@@ -61,6 +61,7 @@ type Tier struct {
 	cachedSteps atomic.Int32 // see cachedStepsToRest
 	cachedReads atomic.Int64 // see cachedReadsToRest
 	awaited     atomic.Int64 // bytes of the reads that wait for the bucket
+	waiting     atomic.Int32 // the number of those reads
 	egress      atomic.Pointer[egress]
 	set         workingSet
 
