@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/tier"
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/internal/meter"
@@ -68,6 +69,10 @@ type takeOver struct {
 	load  *home.Load       // nil until the map is emptied
 
 	rollingBack bool // the map is being replaced with that of its own snapshot
+	rejoining   bool // the map is being replaced with a checkpoint that continues it
+
+	// following ends with the work of a replica or a standby, for which no host waits. Otherwise it is nil.
+	following context.Context
 }
 
 func (v *Volume) takeOver() *takeOver { return &takeOver{v: v, holds: math.MaxUint64} }
@@ -135,20 +140,54 @@ func (t *takeOver) replace(m, source *volumelog.Manifest) (err error) {
 		v.ownedBy(m.Writer.Node, m.Position.Epoch, m.Generation)
 	}
 	invalidate := func() { v.tier.Reset(m) }
+	t.rejoining = false
 	if t.rollingBack {
 		invalidate = func() { v.tier.RolledBack(m) }
+	} else if m != nil && m.Attempt != uuid.Nil { // a checkpoint
+		adopt, release := t.rejoin(m)
+		defer release()
+		if t.following != nil && t.following.Err() != nil {
+			return t.following.Err() // the next attempt finds map and cache as they are
+		}
+		if adopt != nil {
+			invalidate, t.rejoining = adopt, true
+		}
 	}
-	if t.load = nil; source != nil {
-		return v.home.Share(v.ctx, m, source, invalidate)
+	if t.load = nil; source == nil {
+		t.load, err = v.home.BeginLoad(v.ctx, m, invalidate)
+		return err
 	}
-	t.load, err = v.home.BeginLoad(v.ctx, m, invalidate)
+	if err = v.home.Share(v.ctx, m, source, invalidate); err == nil {
+		t.loaded()
+	}
 	return err
+}
+
+// rejoin is tier.Tier.Rejoin. It takes limited time if hosts may be waiting.
+func (t *takeOver) rejoin(m *volumelog.Manifest) (adopt, release func()) {
+	v := t.v
+	v.mu.RLock()
+	v.tier.Doubt(v.dirty.Walk(), m.LSN, v.epoch)
+	v.mu.RUnlock()
+	ctx, cancel := context.WithCancel(v.ctx)
+	defer cancel()
+	if t.following != nil {
+		defer context.AfterFunc(t.following, cancel)()
+	} else {
+		defer time.AfterFunc(v.e.opt.CommandWait/4, cancel).Stop()
+	}
+	return v.tier.Rejoin(ctx, m)
 }
 
 func (t *takeOver) entry(en volumelog.Entry) error { return t.load.Add(en) }
 
 // loaded keeps the map usable if a later request, such as the upload of a fence, fails.
-func (t *takeOver) loaded() { t.load.Finish() }
+func (t *takeOver) loaded() {
+	t.load.Finish()
+	if v := t.v; t.rejoining && !v.env.In(work.Opening) {
+		_ = v.home.Save(v.ctx) // until the next save, a restart would find no map and empty the cache
+	}
+}
 
 func (t *takeOver) apply(h *volumelog.Header) error {
 	v := t.v
@@ -169,6 +208,7 @@ func (t *takeOver) apply(h *volumelog.Header) error {
 func (t *takeOver) finish(w *volumelog.Writer, state volumelog.State, tail int) {
 	t.load.Finish()
 	t.v.home.Attached(w, state, tail)
+	t.v.tier.ResolveDoubts(t.v.ctx, math.MaxUint64)
 	t.v.destage.Attached()
 }
 

@@ -104,6 +104,7 @@ func (v *Volume) follow(ctx context.Context) {
 			}
 			if at := v.homeLSN(); err == nil {
 				if at >= load.lsn {
+					v.tier.ResolveDoubts(ctx, math.MaxUint64) // the bucket may never get the void records
 					load.loaded(at, epoch)
 					continue
 				}
@@ -198,6 +199,7 @@ func (v *Volume) persistHome(ctx context.Context, epoch uint64) error {
 func (v *Volume) approach(ctx context.Context, lsn LSN) (epoch uint64, err error) {
 	err = v.destage.Retry(ctx, func(ctx context.Context) error {
 		at, t := v.home.At(), v.takeOver()
+		t.following = ctx
 		state, err := volumelog.Follow(ctx, v.home.Bucket, v.id, at.Position, at.LSN, uint64(lsn), t.replay())
 		if err != nil && !errors.Is(err, volumelog.ErrNotReached) {
 			return err
@@ -209,6 +211,7 @@ func (v *Volume) approach(ctx context.Context, lsn LSN) (epoch uint64, err error
 		if err == nil && LSN(state.LSN) > v.homeLSN() {
 			v.home.Advance(state.Position, state.LSN, state.Time) // a checkpoint may be all that was replayed
 		}
+		v.tier.ResolveDoubts(ctx, uint64(v.homeLSN()))
 		epoch = v.home.At().Position.Epoch
 		v.grow(v.home.At().Size)
 		return nil

@@ -119,6 +119,7 @@ func (f *Follower) CatchUp(ctx context.Context) error {
 			return err
 		}
 		at, t := v.home.At(), v.takeOver()
+		t.following = ctx
 		replay := t.replay()
 		replay.Apply = func(h *volumelog.Header) error {
 			v.tier.Learn(h) // also without data: checkFollowed needs the writer of the map's position

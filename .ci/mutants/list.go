@@ -193,6 +193,13 @@ var mutants = []mutant{
 
 	// What is read is what was written.
 	{
+		name: "a returning node takes a successor's writes for its former owner's",
+		file: "cache/internal/tier/rejoin.go",
+		from: "return extend(own, terms[1:])",
+		to:   "return own",
+		test: engine("TestReturnToAnotherHistory"),
+	},
+	{
 		name: "the disk tier ignores corruption",
 		file: "cache/readcache/disk_read.go",
 		from: "p.Found = diff == 0",

@@ -80,6 +80,7 @@ type fleet struct {
 	machines []*machine
 	bucket   *objectstore.Mem
 	files    []*file
+	tune     []func(*cache.Options)
 }
 
 // file is a volume with one client, which knows what it wrote.
@@ -93,8 +94,8 @@ type file struct {
 
 const fileBlocks = 256
 
-func newFleet(t *testing.T, mode timing, nodes, volumes int) *fleet {
-	f := &fleet{world: newWorld(t, mode, nodes, 0, testProtocol), bucket: objectstore.NewMem()}
+func newFleet(t *testing.T, mode timing, nodes, volumes int, tune ...func(*cache.Options)) *fleet {
+	f := &fleet{world: newWorld(t, mode, nodes, 0, testProtocol), bucket: objectstore.NewMem(), tune: tune}
 	for _, n := range f.nodes {
 		m := &machine{node: n, power: &power{disk: vfs.NewMem(), store: homemap.NewMem()}}
 		f.machines = append(f.machines, m)
@@ -134,7 +135,7 @@ func (m *machine) boot(f *fleet) {
 	if testtier.Verbose() {
 		level = slog.LevelWarn
 	}
-	e, err := cache.Open(context.Background(), cache.Options{
+	options := cache.Options{
 		Dir: "/cache", FS: vfs.Through(m.power.disk, m.power.do), HomeStore: mapStore{m.power.store, m.power}, Node: m.seat.id,
 		SegmentBytes: 1 << 20, JournalBytes: 8 << 20, ArenaBytes: 8 << 20, MapMemoryBytes: 1 << 20,
 		ReadCacheBytes: 2 << 20, ReadCacheMemoryBytes: 4 << 20, DirtyBudget: 4 << 20,
@@ -142,7 +143,11 @@ func (m *machine) boot(f *fleet) {
 		FormatLevel: 5, Collection: cache.CollectionOptions{Grace: cache.NoGrace, Idle: 200 * time.Millisecond, MinBytes: 1},
 		UnmetAfter: 5 * time.Second, CommandWait: 10 * time.Second,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", m.i),
-	})
+	}
+	for _, tune := range f.tune {
+		tune(&options)
+	}
+	e, err := cache.Open(context.Background(), options)
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -239,8 +244,9 @@ func fill(stamp uint64, bufs [][]byte) {
 }
 
 // write writes one block somewhere; an attempt that fails may take effect or not.
-func (v *file) write(rng *rand.Rand) error {
-	block := rng.IntN(fileBlocks)
+func (v *file) write(rng *rand.Rand) error { return v.writeBlock(rng, rng.IntN(fileBlocks)) }
+
+func (v *file) writeBlock(rng *rand.Rand, block int) error {
 	return v.anywhere(func(x *cache.Volume) error {
 		l, err := x.Reserve(context.Background(), int64(block)*4096, 4096)
 		if err != nil {

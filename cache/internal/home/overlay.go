@@ -109,6 +109,12 @@ func (h *Home) Shared() bool {
 	return at.Overlay.shared()
 }
 
+// Empty reports whether the map is known to have no extents.
+func (h *Home) Empty() bool {
+	used, err := h.Map.Exceeds(0)
+	return err == nil && !used && !h.Shared()
+}
+
 // Shares reports whether the node would use the layers of a stored map instead of loading its entries.
 func (h *Home) Shares(m *volumelog.Manifest) bool {
 	return h.env.Format5() && m.Layered && (m.Summed || m.Entries > uint64(h.opt.PrivateExtents))

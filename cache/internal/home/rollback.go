@@ -26,10 +26,10 @@ func (h *Home) RollsBackTo(m *volumelog.Manifest) bool {
 	return err == nil && !at.Loading && base.LSN == m.LSN && m.LSN == at.LSN+1
 }
 
-// DiffTo yields the ranges in which the map differs from that of one of its snapshots. What it downloads
+// DiffTo yields the ranges in which the map differs from a stored map of its history. What it downloads
 // stays on the node until the caller calls release, also after an error. No object may be appended meanwhile.
-func (h *Home) DiffTo(ctx context.Context, snapshot *volumelog.Manifest, yield func(volumelog.Change) error) (release func(), err error) {
-	target := h.opt.Layers.store.Open(h.Bucket, snapshot)
+func (h *Home) DiffTo(ctx context.Context, m *volumelog.Manifest, yield func(volumelog.Change) error) (release func(), err error) {
+	target := h.opt.Layers.store.Open(h.Bucket, m)
 	view, err := h.unsavedView(ctx)
 	if err != nil {
 		return target.Release, err

@@ -155,11 +155,14 @@ func (t *Tier) Learn(h *volumelog.Header) { t.lineage.learn(h.Epoch, h.Writer, h
 // HasDisk reports whether the cache's disk works.
 func (t *Tier) HasDisk() bool { return t.node.disk.Up() }
 
-// Discard frees the outdated data under the extents of an object that cannot be admitted.
+// Discard frees the outdated data under the extents of an object that cannot be admitted. It
+// spares the ranges that are in doubt.
 func (t *Tier) Discard(ctx context.Context, list []extent.Extent) {
-	t.node.pool.Remove(t.env.ID, list...)
-	for _, x := range list {
-		t.disk.Discard(ctx, x.Start, x.Sectors)
+	for _, whole := range list {
+		for _, x := range t.doubts.outside(whole) {
+			t.node.pool.Remove(t.env.ID, x)
+			t.disk.Discard(ctx, x.Start, x.Sectors)
+		}
 	}
 	t.Refill()
 }

@@ -29,14 +29,17 @@ const maxLineage = 512
 // learn records that the writer of the newest epoch has uploaded LSNs from first on, before they
 // enter the home map. Its objects may be reported in any order.
 func (l *lineage) learn(epoch uint64, writer volumelog.Identity, first uint64) {
+	l.add(home.EpochWriter{Epoch: epoch, Nonce: xxh3.Hash(writer.Nonce[:]), First: first})
+}
+
+func (l *lineage) add(w home.EpochWriter) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	w := home.EpochWriter{Epoch: epoch, Nonce: xxh3.Hash(writer.Nonce[:]), First: first}
 	for _, last := range slices.Backward(l.writers) {
-		if last.Epoch < epoch && last.First < w.First {
+		if last.Epoch < w.Epoch && last.First < w.First {
 			break
 		}
-		if last.Epoch == epoch {
+		if last.Epoch == w.Epoch {
 			w.First = min(w.First, last.First)
 		}
 		l.writers = l.writers[:len(l.writers)-1]
@@ -65,6 +68,26 @@ func (l *lineage) save() []home.EpochWriter {
 	return slices.Clone(l.writers)
 }
 
+// upTo returns the writers of the LSNs up to lsn.
+func (l *lineage) upTo(lsn uint64) []home.EpochWriter {
+	return slices.DeleteFunc(l.save(), func(w home.EpochWriter) bool { return w.First > lsn })
+}
+
+// epochOf returns the epoch in which an LSN of the home map was uploaded, or a later one if that is not known.
+func (l *lineage) epochOf(lsn uint64) uint64 {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	if len(l.writers) == 0 {
+		return 0
+	}
+	return l.writerLocked(lsn).Epoch
+}
+
+func (l *lineage) writerLocked(lsn uint64) *home.EpochWriter {
+	i, _ := slices.BinarySearchFunc(l.writers[1:], lsn+1, func(w home.EpochWriter, lsn uint64) int { return cmp.Compare(w.First, lsn) })
+	return &l.writers[i]
+}
+
 // version identifies the write that an extent of the home map comes from, wherever collection has
 // moved it. It is 0, which the disk never stores, if no writer is known.
 func (l *lineage) version(x *extent.Extent) uint64 {
@@ -73,9 +96,8 @@ func (l *lineage) version(x *extent.Extent) uint64 {
 	if len(l.writers) == 0 {
 		return 0
 	}
-	i, _ := slices.BinarySearchFunc(l.writers[1:], x.LSN+1, func(w home.EpochWriter, lsn uint64) int { return cmp.Compare(w.First, lsn) })
 	var id [16]byte
-	binary.LittleEndian.PutUint64(id[:], l.writers[i].Nonce)
+	binary.LittleEndian.PutUint64(id[:], l.writerLocked(x.LSN).Nonce)
 	binary.LittleEndian.PutUint64(id[8:], x.LSN)
 	return xxh3.Hash(id[:])
 }

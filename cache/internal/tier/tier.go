@@ -47,6 +47,7 @@ type Tier struct {
 
 	disk      *readcache.DiskVolume
 	lineage   lineage
+	doubts    doubts
 	images    atomic.Pointer[[]sharedImage] // one for each ancestor; nil unless it is a clone
 	private   uuid.UUID                     // see Isolate
 	admitting chan struct{}                 // a lock; see admit
@@ -97,6 +98,7 @@ func (t *Tier) Lineage() []home.EpochWriter { return t.lineage.save() }
 // Reset forgets the cached data before the home map is rebuilt, from checkpoint m if there is one.
 func (t *Tier) Reset(m *volumelog.Manifest) {
 	t.lineage.load(home.Meta{})
+	t.doubts.take(math.MaxUint64)
 	if m != nil {
 		t.lineage.learn(m.Position.Epoch, m.Writer, 0)
 	}
@@ -123,23 +125,33 @@ func (t *Tier) OutdateForRollback(snapshot *volumelog.Manifest, limit time.Durat
 	}
 	ctx, cancel := context.WithTimeout(t.env.Ctx, limit)
 	defer cancel()
-	release, err := t.home.DiffTo(ctx, snapshot, func(c volumelog.Change) error {
+	return t.outdateTo(ctx, snapshot)
+}
+
+// outdateTo frees the cached data in the ranges in which the map differs from m, a map of its history.
+func (t *Tier) outdateTo(ctx context.Context, m *volumelog.Manifest) (release func()) {
+	release, err := t.home.DiffTo(ctx, m, func(c volumelog.Change) error {
 		t.outdate(ctx, c.Offset/work.SectorBytes, c.Length/work.SectorBytes)
 		return nil
 	})
 	if err != nil && t.env.Ctx.Err() == nil {
-		t.env.Log.Info("cached data that the rollback replaces keeps its space until it is read or evicted", "err", err)
+		t.env.Log.Info("outdated data in the read cache keeps its space until it is read or evicted", "err", err)
 	}
 	t.Settle(ctx)
 	return release
 }
 
-// outdate frees the volume's own cached data in a range, whatever its version.
+// outdate frees the volume's own cached data in a range, whatever its version, unless it is in doubt.
 func (t *Tier) outdate(ctx context.Context, start, sectors uint64) {
-	t.node.pool.Remove(t.env.ID, extent.Extent{Start: start, Sectors: sectors, LSN: math.MaxUint64})
-	end := (start + sectors + blockSectors - 1) &^ (blockSectors - 1) // the index lists whole blocks
-	start &^= blockSectors - 1
-	t.disk.Discard(ctx, start, end-start)
+	if sectors == 0 {
+		return
+	}
+	for _, x := range t.doubts.outside(extent.Extent{Start: start, Sectors: sectors, LSN: math.MaxUint64}) {
+		t.node.pool.Remove(t.env.ID, x)
+		from := x.Start &^ (blockSectors - 1) // the index lists whole blocks
+		to := (x.End() + blockSectors - 1) &^ (blockSectors - 1)
+		t.disk.Discard(ctx, from, to-from)
+	}
 }
 
 // Drop frees the data that the volume shares with no other.
