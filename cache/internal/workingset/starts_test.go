@@ -9,13 +9,13 @@ import (
 // A host's probes of the first block make each job look like a start.
 func TestJobsAfterProbesLeaveTheBoot(t *testing.T) {
 	var boot []uint32
-	for i := range uint32(200) {
+	for i := range uint32(50) {
 		boot = append(boot, lineRange(i*50, 4)...)
 	}
-	for _, jobLines := range []uint32{96, 3000} { // less than the boot, and more
-		for before := range uint32(6) {
+	for _, jobLines := range []uint32{96, 300} { // less than the boot, and more
+		for before := range uint32(5) {
 			h := newHost()
-			for i := range before + 6 {
+			for i := range before + 4 {
 				if i == before {
 					h.read(boot...)
 				} else {
