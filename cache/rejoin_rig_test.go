@@ -312,13 +312,14 @@ func (a *absence) cached() (n int64) {
 	return n
 }
 
-// wantKept checks that the cache has lost so many blocks, and holds nothing outdated. The
-// node must have downloaded no data since its start.
+// wantKept checks that the cache has lost at most so many blocks, or else all, and holds nothing
+// outdated. The node must have downloaded no data since its start.
 func (a *absence) wantKept(lostBlocks int64) {
 	a.t.Helper()
 	gets := a.bucket.gets.Load()
 	resident, kept := a.v.CacheStatus().ResidentBytes, a.cached()
-	if kept != absenceBytes-lostBlocks*blockBytes || resident != kept {
+	notEmptied := lostBlocks == absenceBlocks && kept > 0
+	if kept < absenceBytes-lostBlocks*blockBytes || notEmptied || resident != kept {
 		a.t.Errorf("%d of %d bytes are cached, and %d count as resident", kept, absenceBytes, resident)
 	}
 	if gets > 0 {

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
@@ -33,6 +34,12 @@ func (a *absence) wantCollected(p volumelog.Position) {
 // writeUnsaved has the second node cache blocks after it has last saved its map.
 func (a *absence) writeUnsaved(n int) {
 	succeed(a.t, a.v.home.Save(a.t.Context()))
+	a.w.setFault(func(op string) error {
+		if op == "apply" && a.kind != asStandby { // a segment may fill meanwhile
+			return homemap.ErrNoSpace
+		}
+		return nil
+	})
 	a.pin()
 	a.write(n)
 	a.warm()
