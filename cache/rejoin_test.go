@@ -159,7 +159,7 @@ var departures = map[string]func(*absence, earlierStates) (kept int64){
 	},
 	"lost its last writes": func(a *absence, was earlierStates) int64 {
 		was.loseLast()
-		a.overtake() // so that only the checkpoint tells of the new writer
+		a.overtake()             // so that only the checkpoint tells of the new writer
 		if a.kind == asStandby { // its saved map has them
 			return 0
 		}
