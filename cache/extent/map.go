@@ -14,13 +14,17 @@ import (
 // Walk, Bytes, Extents) may run together.
 type Map struct {
 	index  map[uint32]uint32 // page number → slot
-	slots  []Page
-	spare  []uint32 // free slots
+	slots  [][]Page          // in chunks of chunkSlots, so that growing copies at most one
+	spare  []uint32          // free slots
 	arena  arena
 	coarse Coarse
 	// Invariant: where a coarse element covers a page, all entries of the page have
 	// an LSN that is not lower, and lie on top of it.
 }
+
+const chunkSlots = 4096
+
+func (m *Map) slot(s uint32) *Page { return &m.slots[s/chunkSlots][s%chunkSlots] }
 
 // NewMap returns an empty map.
 func NewMap() *Map { return &Map{index: make(map[uint32]uint32)} }
@@ -28,7 +32,11 @@ func NewMap() *Map { return &Map{index: make(map[uint32]uint32)} }
 // Bytes is the memory that the map takes, an estimate for what the runtime owns.
 func (m *Map) Bytes() int64 {
 	const perIndex = 16 // key, value, control byte, at the usual load
-	return int64(len(m.index))*perIndex + int64(cap(m.slots))*40 + int64(cap(m.spare))*4 + m.arena.bytes + m.coarse.Bytes()
+	var slots int64
+	if last := len(m.slots) - 1; last >= 0 {
+		slots = int64(last*cap(m.slots[0]) + cap(m.slots[last]))
+	}
+	return int64(len(m.index))*perIndex + slots*40 + int64(cap(m.spare))*4 + m.arena.bytes + m.coarse.Bytes()
 }
 
 // Pages is the number of pages that have entries of their own.
@@ -42,7 +50,7 @@ func (m *Map) Clear() { *m = *NewMap() }
 
 func (m *Map) page(n uint64) *Page {
 	if s, ok := m.index[uint32(n)]; ok {
-		return &m.slots[s]
+		return m.slot(s)
 	}
 	return nil
 }
@@ -56,11 +64,14 @@ func (m *Map) addPage(n uint64) *Page {
 		s = m.spare[k-1]
 		m.spare = m.spare[:k-1]
 	} else {
-		s = uint32(len(m.slots))
-		m.slots = append(m.slots, Page{})
+		s = uint32(len(m.index)) // all slots are in use
+		if s%chunkSlots == 0 {
+			m.slots = append(m.slots, nil)
+		}
+		m.slots[s/chunkSlots] = append(m.slots[s/chunkSlots], Page{})
 	}
 	m.index[uint32(n)] = s
-	return &m.slots[s]
+	return m.slot(s)
 }
 
 // tidy removes the page if it is empty.
@@ -142,7 +153,7 @@ func (m *Map) eachPage(start, n uint64, f func(uint32, *Page)) {
 	}
 	for i, s := range m.index {
 		if uint64(i) >= first && uint64(i) <= last {
-			f(i, &m.slots[s])
+			f(i, m.slot(s))
 		}
 	}
 }
@@ -281,7 +292,7 @@ func (m *Map) Walk() iter.Seq[Extent] {
 func (m *Map) Extents() int {
 	n := m.coarse.Len()
 	for _, s := range m.index {
-		n += len(m.slots[s].entries)
+		n += len(m.slot(s).entries)
 	}
 	return n
 }

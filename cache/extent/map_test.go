@@ -223,8 +223,8 @@ func TestMapBytes(t *testing.T) {
 			m.Insert(Extent{Start: r.Uint64N(1<<20) &^ 7, Sectors: 8, LSN: lsn, Kind: Data})
 		}
 		var real int64
-		for i := range m.slots {
-			real += m.slots[i].Bytes()
+		for _, s := range m.index {
+			real += m.slot(s).Bytes()
 		}
 		for _, f := range m.arena.free {
 			for _, s := range f {
