@@ -83,7 +83,7 @@ func newSiteLab(t *testing.T, machines ...string) *siteLab {
 	go http.Serve(webhook, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { l.posts.Add(1) }))
 	l.values = map[string]string{
 		"BUCKET": fmt.Sprintf("s3://isergate/site1?region=%s&endpoint=http://%s", l.store.Region, s3.Addr()),
-		"S3_KEY": l.store.AccessKey, "S3_SECRET": l.store.SecretKey, "WEBHOOK": "http://" + webhook.Addr().String(),
+		"S3_KEY": l.store.AccessKey, "S3_SECRET": l.store.SecretKey, "WEBHOOK": "http://" + webhook.Addr().String(), "EXTEND_LOCKS": "false",
 	}
 	t.Cleanup(l.logFailure)
 	l.add(machines...)

@@ -42,7 +42,7 @@ func newGuideSite(t *testing.T, webhook string) *guideSite {
 	}
 	s.values = map[string]string{
 		"BUCKET": store.URL("isergate", "site1"), "S3_KEY": store.AccessKey, "S3_SECRET": store.SecretKey,
-		"WEBHOOK": webhook, "INITIATOR": linuxInitiator, "ADDRESS": "127.0.0.1", "WITNESS": "false",
+		"WEBHOOK": webhook, "INITIATOR": linuxInitiator, "ADDRESS": "127.0.0.1", "WITNESS": "false", "EXTEND_LOCKS": "false",
 	}
 	for _, name := range []string{"gw1", "gw2", "gw3", "dr"} {
 		s.ports[name] = map[string]string{}
