@@ -9,12 +9,12 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"github.com/isergate/isergate/cmd/isergate/internal/heaplimit"
 	"github.com/isergate/isergate/cmd/isergate/internal/owner"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
@@ -113,7 +113,7 @@ func (c *cli) serveNode(ctx context.Context, settings config.Config, clusterPeer
 		_ = level.UnmarshalText([]byte(now.Log.Level)) // it is valid
 
 		if os.Getenv("GOMEMLIMIT") == "" { // the collector works harder before the process outgrows its configuration
-			debug.SetMemoryLimit(int64(now.Heap()))
+			heaplimit.Set(int64(now.Heap()))
 		}
 	}
 	go fair.SpareProcessors(ctx)
