@@ -360,7 +360,8 @@ func TestHitsGoOnWhileMissesHang(t *testing.T) {
 		var reads sync.WaitGroup
 		for i := range int64(20) {
 			reads.Go(func() {
-				if _, err := r.v.Read(t.Context(), (i+1)<<17, 128<<10); !errors.Is(err, ErrBusy) {
+				const beyondGuesses = 1 << 20 // of the first read
+				if _, err := r.v.Read(t.Context(), beyondGuesses+i<<17, 128<<10); !errors.Is(err, ErrBusy) {
 					t.Errorf("a miss ended with %v", err)
 				}
 			})
