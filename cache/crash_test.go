@@ -352,7 +352,7 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		count.fault("home maps lost", 1)
 		w.store = homemap.NewMem() // the home maps are gone; the bucket and the journal have it all
 	}
-	// Some lives write, and may end, while the read cache loads. Only the next life reads their data.
+	// Some lives write, and may end, while the read cache loads. Without locators, only the next life reads their data.
 	var load heldLoad
 	loadsUntil := 0 // operations
 	if !first && rng.IntN(3) == 0 {
@@ -381,7 +381,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		if err := vs[i].serving(); err != nil {
 			t.Fatal(err)
 		}
-		h.unread = loadsUntil > 0
+		if h.unread = loadsUntil > 0 && !vs[i].tier.Searchable(); !h.unread && !vs[i].tier.Readable() {
+			count.fault("volumes read through the locators", 1)
+		}
 		h.check(t, vs[i], Local)
 		h.unread = false
 	}
@@ -426,6 +428,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 		})
 	}
 	wg.Go(crowd)
+	if loadsUntil == 0 && at%4 != 0 {
+		wg.Go(func() { _ = e.tier.SaveLocators(ctx) }) // fails after a power cut
+	}
 	for i, h := range hs {
 		for range 1 + rng.IntN(3) {
 			rng := rand.New(rand.NewPCG(rng.Uint64(), 3))

@@ -227,8 +227,8 @@ func (v *Volume) read(p *work.Timeout, b *Borrowed, off, n int64, repeated bool)
 			return err
 		}
 	}
-	if !v.tier.Readable() && slices.ContainsFunc(b.plan, isClean) { // before the read takes memory
-		if err := v.tier.AwaitReadable(p.Context()); err != nil {
+	if !v.tier.Searchable() && slices.ContainsFunc(b.plan, isClean) { // before the read takes memory
+		if err := v.tier.AwaitSearchable(p.Context()); err != nil {
 			return err
 		}
 	}

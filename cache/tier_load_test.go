@@ -1,15 +1,18 @@
 package cache
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore"
@@ -17,6 +20,8 @@ import (
 
 // indexFiles are read at a start: the first for the lines, and the second for the pool.
 var indexFiles = []string{readCacheFiles[1], recentFiles[0]}
+
+var locatorFiles = []string{"/cache/readcache.locator", "/cache/readcache.recent-locator"}
 
 // heldLoad stalls the reads of a file, as if it were the index of a very large cache.
 type heldLoad struct {
@@ -115,6 +120,83 @@ func TestStartServesWhileTheCacheLoads(t *testing.T) {
 		if gets := r.bucket.gets.Load(); gets > 0 {
 			t.Errorf("%d GETs of cached data", gets)
 		}
+	})
+}
+
+// withLocators is whileLoading for a cache whose reads need not wait. Only the lines' index can be held,
+// because the pool's locator needs the end of the log. The pool waits for the lines.
+func withLocators(t *testing.T, test func(*testing.T, *loadRig)) {
+	whileLoading(t, func(t *testing.T, r *loadRig) {
+		if r.index == indexFiles[0] {
+			succeed(t, r.e.tier.SaveLocators(t.Context()))
+			test(t, r)
+		}
+	})
+}
+
+func TestReadsDoNotWaitForTheIndex(t *testing.T) {
+	withLocators(t, func(t *testing.T, r *loadRig) {
+		r.upload(5<<20, 64<<10)
+		r.upload(1<<20+512, 4096)
+		r.v.tier.Discard(t.Context(), []extent.Extent{{Sectors: 256, LSN: math.MaxUint64}})
+		r.e.tier.Memory.DropVolume(r.v.id)
+		r.read(64<<10, 64<<10) // a line that is newer than the locator
+		r.v.tier.Discard(t.Context(), []extent.Extent{{Sectors: 128, LSN: math.MaxUint64}})
+		time.Sleep(time.Minute)
+		r.restartHeld()
+		r.upload(3<<20, 8192)
+		if took := r.read(64<<10, 6<<20-64<<10); took > 0 || r.bucket.gets.Load() > 0 {
+			t.Errorf("cached data took %v and %d GETs", took, r.bucket.gets.Load())
+		}
+		r.load.release()
+		succeed(t, r.v.tier.AwaitReadable(t.Context()))
+		r.read(0, 64<<10)
+		r.wantLocal("after the load")
+	})
+}
+
+func TestMissesDoNotWaitForTheIndex(t *testing.T) {
+	withLocators(t, func(t *testing.T, r *loadRig) {
+		succeed(t, r.e.Drain(t.Context()))
+		for _, name := range append(r.files(), readCacheFiles[0]) {
+			info, err := r.w.disk.Stat(name)
+			succeed(t, err)
+			succeed(t, r.w.disk.Corrupt(name, 0, bytes.Repeat([]byte{1}, int(info.Size))))
+		}
+		r.restartHeld()
+		if took := r.read(0, 6<<20); took > time.Second || r.bucket.gets.Load() == 0 {
+			t.Errorf("damaged data took %v and %d GETs", took, r.bucket.gets.Load())
+		}
+		gets := r.bucket.gets.Load()
+		if r.read(1<<20, 1<<20); r.bucket.gets.Load() > gets {
+			t.Error("data was fetched twice")
+		}
+	})
+}
+
+// The locators still list all that these changes replace.
+func TestLocatorsReturnNoOutdatedData(t *testing.T) {
+	withLocators(t, func(t *testing.T, r *loadRig) {
+		old := r.snapshot("old")
+		check := func() {
+			r.restartHeld()
+			r.read(0, 6<<20)
+			r.load.release()
+		}
+		r.upload(64<<10, 4096)
+		r.upload(2<<20-512, 8192)
+		r.upload(4<<20, 128<<10)
+		check()
+		r.rollBack("old", old)
+		check()
+		succeed(t, r.e.Forget(t.Context(), r.v.id, r.bucket, false))
+		r.w.bucket = objectstore.NewMem() // the new volume has the same UUID and LSNs
+		r.bucket.Bucket = gateBucket{r.w.bucket, r.w}
+		r.v = create(t, r.e, r.config(1, 6<<20))
+		r.upload(0, 2<<20)
+		r.upload(2<<20, 4<<20)
+		r.chill()
+		check()
 	})
 }
 

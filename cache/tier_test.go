@@ -26,7 +26,7 @@ var recentFiles = []string{"/cache/readcache.recent0", "/cache/readcache.recent1
 // and its files may have been damaged or deleted. hook sees its file system.
 func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally, hook vfs.Hook) *Engine {
 	t.Helper()
-	for _, name := range slices.Concat(readCacheFiles, recentFiles) {
+	for _, name := range slices.Concat(readCacheFiles, recentFiles, locatorFiles) {
 		info, err := w.disk.Stat(name)
 		switch fate := rng.IntN(12); {
 		case err != nil || info.Size == 0:

@@ -75,6 +75,9 @@ type Disk struct {
 
 	interleaved, mayInterleave atomic.Bool
 
+	locator locator
+	search  atomic.Pointer[locatorSearch] // nil unless the index is loading
+
 	// writes counts, by slot modulo its length, the writes that began and those that ended. Readers
 	// use it to tell a concurrent write from corruption.
 	writes   [256]atomic.Uint32
@@ -114,15 +117,16 @@ type Disk struct {
 // the first. It shares the cache's metrics, ReserveBytes and OnMediaFailure, and is closed with the
 // cache. If size is 0 or the files are unusable, the Disk stores nothing. Call it at most once.
 func (c *Cache) OpenDisk(fs vfs.FS, path string, size int64) *Disk {
-	d, loaded := c.StartDisk(fs, path, size)
+	d, _, loaded := c.StartDisk(fs, path, size)
 	<-loaded
 	return d
 }
 
 // StartDisk is OpenDisk that loads the index in the background, and then closes loaded. Until then,
-// reads and counts see only a part of the index, and queued updates wait.
-func (c *Cache) StartDisk(fs vfs.FS, path string, size int64) (_ *Disk, loaded <-chan struct{}) {
-	done := make(chan struct{})
+// queries and counts see only a part of the index, and queued updates wait. Reads find all data once
+// searchable is closed, which is earlier if there is a locator (see SaveLocator).
+func (c *Cache) StartDisk(fs vfs.FS, path string, size int64) (_ *Disk, searchable, loaded <-chan struct{}) {
+	located, done := make(chan struct{}), make(chan struct{})
 	d := &Disk{
 		c: c, fs: fs, path: path, size: size, maxSlots: uint32(slotsIn(size)), byTag: map[uint64]volumeRef{},
 		wake: make(chan struct{}, 1), stop: make(chan struct{}), progress: make(chan struct{}),
@@ -140,16 +144,21 @@ func (c *Cache) StartDisk(fs vfs.FS, path string, size int64) (_ *Disk, loaded <
 	if !d.Up() {
 		d.load = nil
 		close(done)
-		return d, done
+		return d, done, done
 	}
 	d.running.Go(func() {
+		defer close(done)
+		if d.openLocator(d.load.slots) {
+			close(located)
+		} else {
+			defer close(located)
+		}
 		d.loadAll()
 		d.running.Go(d.writeLoop)
 		d.running.Go(d.writeBackLoop)
 		d.running.Go(d.writeFreshLoop)
-		close(done)
 	})
-	return d, done
+	return d, located, done
 }
 
 func (d *Disk) open(size int64) error {
@@ -229,7 +238,7 @@ func (d *Disk) close() {
 	d.index.release()
 	d.signalLocked()
 	d.mu.Unlock()
-	for _, f := range []vfs.File{d.file, d.indexFile, d.packsFile} {
+	for _, f := range []vfs.File{d.file, d.indexFile, d.packsFile, d.locator.file} {
 		if f != nil {
 			_ = f.Close() // at worst, cached data is lost
 		}

@@ -4,6 +4,8 @@ package readcache
 type loading struct {
 	slots   uint32   // of the data file
 	changes []func() // to whole volumes, in order; see whenLoaded
+	// demoted has the volumes of a change that others can still join; see Demote.
+	demoted map[uint32]*DiskVolume
 }
 
 // loadAll completes the index. The writer starts afterwards, so it reuses no slot that holds data.
@@ -21,7 +23,8 @@ func (d *Disk) loadAll() {
 		change()
 		d.mu.Lock()
 	}
-	d.load = nil
+	d.load, d.index.loaded = nil, true
+	d.search.Store(nil)
 }
 
 // whenLoaded makes a change that must reach all lines of a volume: now, or once the index has them.

@@ -59,6 +59,15 @@ func (v *DiskVolume) Verify(pieces []Piece) { v.VerifyFor(context.Background(), 
 func (v *DiskVolume) VerifyFor(ctx context.Context, pieces []Piece) { v.read(ctx, pieces, verifying) }
 
 func (v *DiskVolume) read(ctx context.Context, pieces []Piece, use access) {
+	if search := v.d.search.Load(); search != nil && v.d.Up() {
+		for i := range pieces {
+			p := &pieces[i]
+			if p.Found = v.readLocated(ctx, search, p); p.Found && use != verifying {
+				v.d.c.stats.mediaHits.Inc()
+			}
+		}
+		return
+	}
 	for len(pieces) > 0 && v.d.Up() {
 		n, data := 1, pieces[0].Data
 		for ; n < len(pieces); n++ {

@@ -124,6 +124,9 @@ func (d *Disk) relocateLocked(from, to uint32) (err error) {
 		x.move(from, listFree)
 		x.assignPack(to, e.line)
 		x.packed.markChanged(e.line)
+		for i := range eachBit(x.packed.packs.at(e.line).used) {
+			x.placed = append(x.placed, x.placeOfCell(e.line*packCells+i))
+		}
 	default:
 		x.setBlocks(from, 0)
 		x.assign(to, e.volume, e.line, e.list)

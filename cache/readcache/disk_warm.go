@@ -32,15 +32,68 @@ func (v *DiskVolume) KeepWarm(start, n uint64) {
 
 // Demote makes the volume's hot lines warm.
 func (v *DiskVolume) Demote() {
-	x := &v.d.index
-	v.d.whenLoaded(func() {
-		v.eachHot(listProtected, x.warm)
-		v.scanCells(func(c uint32) { x.packed.cell(c).reuse = 0 })
-	})
+	d := v.d
+	d.mu.Lock()
+	l := d.load
+	if l != nil && l.demoted == nil { // a starting node demotes most of its volumes, and one pass does for all
+		batch := map[uint32]*DiskVolume{}
+		l.demoted, l.changes = batch, append(l.changes, func() { d.demote(batch) })
+	}
+	if l != nil {
+		l.demoted[v.number] = v
+	}
+	d.mu.Unlock()
+	if l == nil && v.HotBytes() > 0 {
+		d.demote(map[uint32]*DiskVolume{v.number: v})
+	}
+}
+
+// demote makes the hot lines of volumes warm. They are given by number.
+func (d *Disk) demote(volumes map[uint32]*DiskVolume) {
+	x := &d.index
+	d.endDemotions()
+	d.mu.Lock()
+	chosen := make([]bool, len(x.volumes))
+	d.mu.Unlock()
+	for number := range volumes {
+		chosen[number] = true
+	}
+	isChosen := func(number uint32) bool { return int(number) < len(chosen) && chosen[number] }
+	for s, more := uint32(1), true; more; {
+		d.mu.Lock()
+		for end := min(s+scanStep, x.slots+1); s < end; s++ {
+			switch e := &x.entries[s]; {
+			case e.list != listProtected:
+			case isChosen(e.volume):
+				x.warm(s)
+			case e.volume == packVolume:
+				k := x.packed.packs.at(e.line)
+				for i := range eachBit(k.used) {
+					if isChosen(k.cells[i].volume) {
+						k.cells[i].reuse = 0
+					}
+				}
+			}
+		}
+		more = s <= x.slots
+		d.mu.Unlock()
+	}
+}
+
+// endDemotions lets no further volume join the demotions that wait for the index.
+func (d *Disk) endDemotions() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.load != nil {
+		d.load.demoted = nil
+	}
 }
 
 // Promote makes the volume's warm lines hot.
-func (v *DiskVolume) Promote() { v.d.whenLoaded(func() { v.eachHot(listWarm, v.d.index.protect) }) }
+func (v *DiskVolume) Promote() {
+	v.d.endDemotions()
+	v.d.whenLoaded(func() { v.eachHot(listWarm, v.d.index.protect) })
+}
 
 // Sweep lets scans evict the warm lines that have not been made or kept warm since the last Sweep.
 func (v *DiskVolume) Sweep() {

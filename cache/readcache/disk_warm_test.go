@@ -37,3 +37,28 @@ func TestSweepReleasesStaleWarmLines(t *testing.T) {
 		t.Errorf("%d bytes are hot: %+v", v.HotBytes(), v.d.Usage())
 	}
 }
+
+func TestDemotionsWhileLoadingShareOnePass(t *testing.T) {
+	mem := vfs.NewMem()
+	v := openDisk(t, mem, 40)
+	for n := range byte(4) {
+		writeLines(v.d.Volume(uuid.UUID{n}), 0, 1<<n, Prefetched)
+	}
+	saveLocator(t, v)
+	v.d.c.Close()
+	v = whileLoading(t, mem, 40, func(v *DiskVolume) {
+		volume := func(n byte) *DiskVolume { return v.d.Volume(uuid.UUID{n}) }
+		for n := range byte(3) {
+			volume(n).Demote()
+		}
+		if passes := len(v.d.load.changes); passes != 1 {
+			t.Errorf("%d passes over the index", passes)
+		}
+		volume(1).Promote()
+		volume(2).Promote()
+		volume(2).Demote()
+	})
+	if u := v.d.Usage(); u.Warm != (1+4)*lineBytes || u.Hot != (2+8)*lineBytes {
+		t.Errorf("%+v", u)
+	}
+}

@@ -232,8 +232,11 @@ func (d *Disk) takeStep(set *dirtySet, from uint32) (after, to uint32, some bool
 func (d *Disk) sync() {
 	if d.Up() && d.unsynced.Swap(false) {
 		d.mu.Lock()
-		packs := d.packsFile
+		packs, locator := d.packsFile, d.locator.file
 		d.mu.Unlock()
+		if locator != nil {
+			_ = locator.SyncData() // it may have been replaced meanwhile
+		}
 		err := errors.Join(d.file.SyncData(), d.indexFile.SyncData())
 		if err == nil && packs != nil {
 			err = packs.SyncData()

@@ -24,6 +24,10 @@ type index struct {
 
 	changed   []uint32 // pages of the index file that need writing
 	isChanged []bool   // by page
+
+	// Once the index is loaded, it records new places for the locator. Only the writer gives them out.
+	loaded bool
+	placed []place
 }
 
 type entry struct {
@@ -177,6 +181,9 @@ func (x *index) assign(s, volume, line uint32, to uint8) {
 	e.volume, e.line, e.read, e.reuse = volume, line, 0, 0
 	e.chain, x.buckets[at] = x.buckets[at], s
 	x.move(s, to)
+	if x.loaded {
+		x.placed = append(x.placed, x.placeOfSlot(s))
+	}
 }
 
 // setBlocks records which blocks of an assigned slot hold data. With none, the slot becomes free.

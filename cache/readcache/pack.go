@@ -195,6 +195,9 @@ func (x *index) fillCell(c uint32, v *DiskVolume, line, block uint32) {
 	p.packs.at(c / packCells).used |= 1 << (c % packCells)
 	p.markChanged(c / packCells)
 	v.packed.Add(1)
+	if x.loaded {
+		x.placed = append(x.placed, x.placeOfCell(c))
+	}
 }
 
 // clearCell frees a cell, and with the last one its pack's slot.

@@ -81,11 +81,12 @@ func (all backlogs) set(id uuid.UUID, list []backlog) {
 	}
 }
 
-// New returns an index that does no I/O and only logs its changes. The caller must call FindFiles, Scan
-// and Start, and then Replay, after which it may use the methods that concern whole segments.
+// New returns an index that does no I/O and only logs its changes. The caller may call OpenLocator. It must
+// then call FindFiles, Scan, Start and Replay, after which it may use the methods that concern whole segments.
 func New(opt Options) *Index {
 	ix := newIndex(opt)
 	ix.log, ix.started, ix.onlyLogs = newLog(&opt), make(chan struct{}), true
+	ix.locator.recent = recentWrites{}
 	ix.loading.Store(true)
 	if opt.Journal != nil {
 		ix.headAtOpen, _ = opt.Journal.Head()
@@ -101,6 +102,7 @@ func (ix *Index) Scan() {
 		y.Step()
 		return all.sort(changes, ix.headAtOpen, previous)
 	})
+	ix.checkLocator()
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 	ix.backlogs, ix.round, ix.previousRound = all, ix.log.current.round, ix.log.previous.round
@@ -108,10 +110,13 @@ func (ix *Index) Scan() {
 
 // Start lets the index answer lookups and save its changes. Those since New follow the log's.
 func (ix *Index) Start() {
+	if search := ix.search.Swap(nil); search != nil {
+		_ = search.file.Close() // it was only read
+	}
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 	ix.backlogs.sort(ix.pending, math.MaxUint64, false)
-	ix.onlyLogs = false
+	ix.onlyLogs, ix.locator.recent = false, nil
 	close(ix.started)
 	go ix.writeLoop()
 }
@@ -211,13 +216,7 @@ func (ix *Index) applyLocked(id uuid.UUID, c *change, b *backlog) {
 		return
 	}
 	x := c.Part(from, to-from)
-	ix.seals = ix.seals[:0]
-	if c.op != opAddPaged {
-		base, _ := blocksOf(&c.Extent)
-		for block, end := blocksOf(&x); block < end; block++ {
-			ix.seals = append(ix.seals, le.Uint32(c.seals[(block-base)*sealBytes:]))
-		}
-	}
+	ix.seals = c.appendSeals(ix.seals[:0], &x)
 	ix.addLocked(id, x, ix.seals)
 	if s := ix.segments[x.Loc.Ref]; b.previous > 0 && s.round > ix.previousRound {
 		s.round = ix.previousRound

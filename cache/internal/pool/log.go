@@ -62,7 +62,7 @@ type logFile struct {
 
 // Delete removes the saved index that belongs to the read cache at path.
 func Delete(fsys vfs.FS, path string) {
-	for _, suffix := range suffixes {
+	for _, suffix := range append(suffixes[:], locatorSuffix) {
 		_ = fsys.Remove(path + suffix) // an index that stays is still correct
 	}
 }
@@ -75,14 +75,23 @@ func newLog(opt *Options) changeLog {
 	}
 }
 
-// readLog passes the changes of each intact frame to take, which reports whether they were valid.
-// It cuts off the rest of the files.
-func (ix *Index) readLog(take func(changes []byte, previous bool) bool) {
+// openLog opens the files that exist, unless it has done so before.
+func (ix *Index) openLog() {
 	l := &ix.log
+	if l.previous.file != nil || l.current.file != nil {
+		return
+	}
 	ix.warnUnsaved(errors.Join(l.open(ix.opt.FS, &l.previous), l.open(ix.opt.FS, &l.current)))
 	if l.previous.round > l.current.round {
 		l.previous, l.current = l.current, l.previous
 	}
+}
+
+// readLog passes the changes of each intact frame to take, which reports whether they were valid.
+// It cuts off the rest of the files.
+func (ix *Index) readLog(take func(changes []byte, previous bool) bool) {
+	l := &ix.log
+	ix.openLog()
 	var frame []byte
 	for _, f := range []*logFile{&l.previous, &l.current} {
 		if f.file == nil {
@@ -129,14 +138,17 @@ func (l *changeLog) readFrame(f *logFile, buf []byte) []byte {
 
 // logAddLocked records that x was added. It has no seals if they are on the disk.
 func (ix *Index) logAddLocked(id uuid.UUID, x extent.Extent, seals []uint32) {
+	ix.logLocked(id, opToAdd(&x, seals), x, seals)
+}
+
+func opToAdd(x *extent.Extent, seals []uint32) uint64 {
 	switch {
 	case seals == nil:
-		ix.logLocked(id, opAddPaged, x, nil)
+		return opAddPaged
 	case x.Loc.Epoch != 0:
-		ix.logLocked(id, opAddShifted, x, seals)
-	default:
-		ix.logLocked(id, opAdd, x, seals)
+		return opAddShifted
 	}
+	return opAdd
 }
 
 func (ix *Index) logLocked(id uuid.UUID, op uint64, x extent.Extent, seals []uint32) {
@@ -207,6 +219,15 @@ func (c *change) decode(b []byte) int {
 	}
 	c.seals = b[at : at+size]
 	return at + size
+}
+
+// appendSeals appends the logged seals of a part of c.
+func (c *change) appendSeals(seals []uint32, part *extent.Extent) []uint32 {
+	base, _ := blocksOf(&c.Extent)
+	for block, end := blocksOf(part); block < end && c.op != opAddPaged; block++ {
+		seals = append(seals, le.Uint32(c.seals[(block-base)*sealBytes:]))
+	}
+	return seals
 }
 
 // Save has the changes written in the background.
@@ -314,6 +335,9 @@ func (ix *Index) write() error {
 		return err
 	}
 	f.size, f.unsynced = f.size+int64(len(frame)), true
+	ix.mu.Lock()
+	ix.locator.logEnd, ix.locator.tail = logPosition{f.round, f.size}, ix.locator.tail+int64(len(frame))
+	ix.mu.Unlock()
 	return nil
 }
 

@@ -45,6 +45,12 @@ func ByLocation(a, b extent.Extent) int {
 // called with the place of each piece that Read has filled; otherwise it is nil.
 // ctx is only told of waits (vfs.WillWait).
 func (ix *Index) Read(ctx context.Context, id uuid.UUID, parts []extent.Extent, pieces []readcache.Piece, direct bool, hit func(extent.Extent)) {
+	if search := ix.search.Load(); search != nil {
+		ix.readLocated(ctx, search, id, parts, pieces, hit)
+		if ix.search.Load() != nil { // otherwise Start may have closed the file under it
+			return
+		}
+	}
 	r := readings.Get().(*reading)
 	defer readings.Put(r)
 	for moved := true; moved; clear(r.wants) {
@@ -161,19 +167,25 @@ func (ix *Index) readSpan(ctx context.Context, id uuid.UUID, wants []want, first
 	all = true
 	for i := range wants {
 		w := &wants[i]
-		mask := identity(id, &w.at, w.into.Version)
-		from, to := blocksOf(&w.at)
-		for w.err = err; from < to && w.err == nil; from++ {
-			if seals[from-first] != mask^ix.opt.Journal.Sum(window[(from-first)*blockBytes:][:blockBytes]) {
-				w.err = errSeal
-			}
+		if w.err = err; err == nil {
+			w.err = ix.takeIfSealed(id, w, first, window, seals)
 		}
-		if w.into.Found = w.err == nil; w.into.Found {
-			copy(w.into.Data, window[(w.at.Loc.Sector-first*blockSectors)*extent.SectorSize:]) // free if it was read in place
-		}
+		w.into.Found = w.err == nil
 		all = all && w.into.Found
 	}
 	return all
+}
+
+// takeIfSealed copies a want from the blocks that begin at first, unless one does not match its seal.
+func (ix *Index) takeIfSealed(id uuid.UUID, w *want, first uint32, window []byte, seals []uint32) error {
+	mask := identity(id, &w.at, w.into.Version)
+	for from, to := blocksOf(&w.at); from < to; from++ {
+		if seals[from-first] != mask^ix.opt.Journal.Sum(window[(from-first)*blockBytes:][:blockBytes]) {
+			return errSeal
+		}
+	}
+	copy(w.into.Data, window[(w.at.Loc.Sector-first*blockSectors)*extent.SectorSize:]) // free if it was read in place
+	return nil
 }
 
 // readBlocks reads from the segment's file, or from the journal.

@@ -25,7 +25,7 @@ const (
 // around returns guesses to fetch together with the missing parts of a read, and pays for them.
 func (t *Tier) around(missing []want) (guesses []want) {
 	first, last := &missing[0].part, &missing[len(missing)-1].part
-	if !t.node.disk.Up() || t.node.diskRefused.Load() || t.Isolated() {
+	if !t.node.disk.Up() || t.node.diskRefused.Load() || t.Isolated() || !t.Readable() {
 		return nil
 	}
 	budget := t.budgetAt(int64(first.Start) * work.SectorBytes)

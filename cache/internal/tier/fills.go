@@ -59,6 +59,7 @@ func (t *Tier) awaitFill(ctx context.Context, list ...extent.Extent) {
 	f.mu.Unlock()
 	if queued {
 		vfs.WillWait(ctx)
+		t.awaitReadable(ctx) // the disk's writer begins then
 		t.node.disk.Wait(t.env.Ctx)
 	}
 }

@@ -1,11 +1,14 @@
 package tier
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"os"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -30,6 +33,7 @@ type largeCache struct {
 	tiers   map[uuid.UUID]*Tier
 	lookups int // of volumes, by the cleaner
 	buffer  []byte
+	close   func()
 }
 
 type largeShape struct {
@@ -37,6 +41,7 @@ type largeShape struct {
 	dir                       string
 	written, fetched          int64 // bytes in the pool and in lines
 	segmentBytes, extentBytes int64
+	level                     int // of the formats; 0 for the last one without locators
 }
 
 const largeVolumes = 4
@@ -96,6 +101,36 @@ func (s *largeShape) build(tb testing.TB) {
 	}))
 }
 
+// addLocators gives a closed cache locators that are due, as if it had stopped just before renewing them.
+func (s *largeShape) addLocators(tb testing.TB) {
+	c := s.open(tb)
+	succeed(tb, c.node.SaveLocators(tb.Context()))
+	index, x := c.node.pool, s.extentAt(0, 0)
+	x.Sectors, x.Loc.Ref = 8, c.journal.head.Load()
+	for index.SetAdopting(true); !index.LocatorDue(); index.Settle(tb.Context()) {
+		for i := range uint64(1000) {
+			x.Start, x.LSN = 1<<35+i*8, x.LSN+1
+			index.Add(largeVolume(0), x, 1)
+		}
+	}
+	c.close()
+	f, err := s.fs.OpenFile(s.dir+"/readcache.locator", os.O_RDWR, 0)
+	succeed(tb, err)
+	tail := make([]byte, max(s.fetched/lineBytes/128, 1<<14)*12)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(tail) // never fails
+	size, err := f.Size()
+	succeed(tb, err)
+	_, err = f.WriteAt(tail, size)
+	succeed(tb, errors.Join(err, f.Close()))
+}
+
+// firstReads waits as a host's read does after a start, and then does a hit and a miss.
+func (c *largeCache) firstReads() {
+	succeed(c.tb, c.tiers[largeVolume(0)].AwaitSearchable(c.tb.Context()))
+	c.hit(c.files() - 1)
+	c.miss(1)
+}
+
 // open returns a cache that is loaded.
 func (s *largeShape) open(tb testing.TB) *largeCache {
 	c := s.start(tb)
@@ -118,7 +153,7 @@ func (s *largeShape) start(tb testing.TB) *largeCache {
 	var err error
 	opt := Options{
 		FS: s.fs, Path: s.dir + "/readcache", DiskBytes: size, MemoryBytes: max(size/512, 16<<20), Logger: slog.New(slog.DiscardHandler),
-		Journal: &c.journal, JournalDir: s.dir + "/journal", SegmentBytes: s.segmentBytes, FormatLevel: func() int { return setLevel },
+		Journal: &c.journal, JournalDir: s.dir + "/journal", SegmentBytes: s.segmentBytes, FormatLevel: func() int { return cmp.Or(s.level, locatorLevel-1) },
 		Volume: func(id uuid.UUID) *Tier {
 			c.lookups++
 			return c.tiers[id]
@@ -128,7 +163,8 @@ func (s *largeShape) start(tb testing.TB) *largeCache {
 	succeed(tb, err)
 	c.node, err = load(opt)
 	succeed(tb, err)
-	tb.Cleanup(func() { succeed(tb, c.node.Close()) })
+	c.close = sync.OnceFunc(func() { succeed(tb, c.node.Close()) })
+	tb.Cleanup(c.close)
 	for n := range int64(largeVolumes) {
 		env := &work.Env{Node: new(work.Node), ID: largeVolume(n), Ctx: tb.Context(), Size: new(atomic.Int64), Down: new(atomic.Pointer[work.Outage])}
 		c.tiers[env.ID] = New(env, idleHost{}, nil, c.node, c.node.NewFetcher())

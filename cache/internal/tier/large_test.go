@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -93,23 +94,63 @@ func TestStartDoesNotFollowTheSizeOfTheCache(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			shape := largeShape{fs: vfs.NewMem(), dir: "/cache", written: files << 20, fetched: files << 20, segmentBytes: 1 << 20, extentBytes: 128 << 10}
 			shape.build(t)
+			shape.addLocators(t)
 			shape.fs = vfs.Faulty(shape.fs, func(vfs.Op, string, int64, int) error {
 				time.Sleep(100 * time.Microsecond)
 				return nil
 			})
 			began := time.Now()
 			c := shape.start(t)
+			c.firstReads()
 			took = time.Since(began)
 			if limit := c.node.disk.PinLimit(); limit < shape.fetched {
 				t.Errorf("only %d bytes can be pinned while the cache loads", limit)
 			}
-			c.hit(files - 1)
 			c.awaitLoaded()
 		})
 		return took
 	}
 	if small, large := measure(300), measure(3000); large > small*3/2 {
 		t.Errorf("the starts took %v and %v", small, large)
+	}
+}
+
+func TestLocatorsAreWrittenWhenDue(t *testing.T) {
+	testtier.SlowUnderRace(t)
+	for _, level := range []int{locatorLevel - 1, locatorLevel} {
+		synctest.Test(t, func(t *testing.T) {
+			var linesSaved, poolSaved atomic.Int64
+			fs := vfs.Faulty(vfs.NewMem(), func(op vfs.Op, name string, _ int64, _ int) error {
+				if op == vfs.OpRename && strings.Contains(name, "readcache.locator") {
+					linesSaved.Add(1)
+				} else if op == vfs.OpRename && strings.Contains(name, "readcache.recent-locator") {
+					poolSaved.Add(1)
+				}
+				return nil
+			})
+			shape := largeShape{fs: fs, dir: "/cache", written: 2 << 30, fetched: 2 << 30, segmentBytes: 64 << 20, extentBytes: 1 << 20, level: level}
+			shape.build(t)
+			want := func(when string, saves int64) {
+				t.Helper()
+				c := shape.open(t)
+				defer c.close()
+				c.node.spawn(c.node.locatorLoop)
+				time.Sleep(time.Hour)
+				if lines, pool := linesSaved.Swap(0), poolSaved.Swap(0); lines != saves || pool != saves {
+					t.Errorf("level %d, %s: the locators were saved %d and %d times, want %d", level, when, lines, pool, saves)
+				}
+			}
+			if level < locatorLevel {
+				want("at first", 0)
+				return
+			}
+			want("at first", 1)
+			want("after a restart", 0)
+			shape.addLocators(t)
+			linesSaved.Store(0)
+			poolSaved.Store(0)
+			want("after many changes", 1)
+		})
 	}
 }
 
@@ -142,8 +183,8 @@ func TestHotLinesOfThePoolComeInPages(t *testing.T) {
 }
 
 // BenchmarkLargeCache is the yardstick of a full cache: run it with -benchtime 1x. It takes minutes, and
-// 2 GiB of memory. Waits are elapsed times, and all others are CPU times: of the process until the first
-// hit and the end of loading, and otherwise of the calling thread. The file system needs 3 GiB of free space.
+// 2 GiB of memory. Waits are elapsed times, and all others are CPU times: of the process until the end of
+// loading, and otherwise of the calling thread. The file system needs 4 GiB of free space.
 func BenchmarkLargeCache(b *testing.B) {
 	for _, gib := range []int64{20, 200, 2048} {
 		for _, kind := range []string{"written", "fetched"} {
@@ -153,6 +194,7 @@ func BenchmarkLargeCache(b *testing.B) {
 					shape.written, shape.fetched = 1<<30, (gib-1)<<30
 				}
 				shape.build(b)
+				shape.addLocators(b)
 				measureLarge(b, &shape)
 			})
 		}
@@ -170,12 +212,13 @@ func measureLarge(b *testing.B, shape *largeShape) {
 		b.ReportMetric(float64(threadTime()-began)/float64(n)/1e3, "µs/"+name)
 	}
 	var c *largeCache
-	began := processTime()
+	began, used := time.Now(), processTime()
 	report("open", 1, func(int64) { c = shape.start(b) })
-	c.hit(c.files() - 1)
-	b.ReportMetric((processTime()-began).Seconds()*1e3, "ms/first-hit")
+	c.firstReads()
+	b.ReportMetric(time.Since(began).Seconds()*1e3, "ms-wait/first-reads")
 	c.awaitLoaded()
-	b.ReportMetric((processTime()-began).Seconds()*1e3, "ms/load")
+	b.ReportMetric((processTime()-used).Seconds()*1e3, "ms/load")
+	report("locators", 1, func(int64) { succeed(b, c.node.SaveLocators(b.Context())) })
 	for file := range c.files() { // into the page cache
 		c.hit(file)
 	}

@@ -20,30 +20,40 @@ const (
 
 // loader has a channel for each stage of loading the indexes (T12). They are closed in this order.
 type loader struct {
+	// Hosts' reads need only these two, which are closed before readable, in any order.
+	linesSearchable <-chan struct{}
+	poolSearchable  chan struct{}
+
 	listed   chan struct{} // the pool knows its files
 	readable chan struct{} // what a lookup does not find is not cached
 	done     chan struct{} // the pool is complete, or the node is closing
 }
 
-func (n *Node) beginLoading(linesLoaded <-chan struct{}) {
+func (n *Node) beginLoading(linesSearchable, linesLoaded <-chan struct{}) {
 	l := &n.loader
-	*l = loader{make(chan struct{}), make(chan struct{}), make(chan struct{})}
+	*l = loader{linesSearchable, make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})}
 	n.disk.SetShare(readcache.Share{Borrowed: n.opt.PoolBytes})
 	n.cleaner.adopting.Store(n.opt.PoolBytes > 0)
 	n.spawn(func() {
 		began := time.Now()
+		located := n.pool.OpenLocator()
+		if located {
+			close(l.poolSearchable)
+		}
 		n.pool.FindFiles()
 		n.claim(poolSpace{files: n.pool.Files()}, 0)
 		close(l.listed)
 		n.pool.Scan()
 		<-linesLoaded
 		n.pool.Start()
+		if !located {
+			close(l.poolSearchable)
+		}
 		close(l.readable)
-		readable := time.Since(began)
 		n.pool.Replay(n.ctx)
 		close(l.done)
 		if took := time.Since(began); took > openWait && !n.pool.Loading() {
-			n.opt.Logger.Info("read cache loaded", "reads_waited", readable.Round(time.Millisecond), "took", took.Round(time.Millisecond))
+			n.opt.Logger.Info("read cache loaded", "took", took.Round(time.Millisecond))
 		}
 	})
 	timer := time.NewTimer(openWait)
@@ -67,27 +77,46 @@ func (n *Node) outdateLines(id uuid.UUID, list []extent.Extent) {
 	}
 }
 
-// Readable reports whether AwaitReadable would return at once.
-func (t *Tier) Readable() bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
-	case <-t.node.loader.readable:
+	case <-c:
 		return true
 	default:
 		return false
 	}
 }
 
-// AwaitReadable waits until the cache can tell what it has, after a start. It fails only if ctx ends.
+// awaitClosed does not ask for ctx.Done, which announces a wait, if the channels are closed.
+func awaitClosed(ctx context.Context, all ...<-chan struct{}) error {
+	for _, c := range all {
+		if isClosed(c) {
+			continue
+		}
+		select {
+		case <-c:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Searchable reports whether AwaitSearchable would return at once.
+func (t *Tier) Searchable() bool {
+	return isClosed(t.node.loader.linesSearchable) && isClosed(t.node.loader.poolSearchable)
+}
+
+// AwaitSearchable waits until a host's read can find cached data, after a start. It fails only if ctx ends.
+func (t *Tier) AwaitSearchable(ctx context.Context) error {
+	return awaitClosed(ctx, t.node.loader.linesSearchable, t.node.loader.poolSearchable)
+}
+
+// Readable reports whether AwaitReadable would return at once.
+func (t *Tier) Readable() bool { return isClosed(t.node.loader.readable) }
+
+// AwaitReadable waits until the indexes can tell what the cache has, after a start. It fails only if ctx ends.
 func (t *Tier) AwaitReadable(ctx context.Context) error {
-	if t.Readable() {
-		return nil
-	}
-	select {
-	case <-t.node.loader.readable:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return awaitClosed(ctx, t.node.loader.readable)
 }
 
 // awaitReadable is AwaitReadable for a caller that cannot fail. ctx is only told of the wait.

@@ -49,7 +49,9 @@ func (p purpose) admission(ctx context.Context) context.Context {
 // where uploaded data may be: reads, read-ahead, prefetch, repairs and collection all call it before
 // they use the bucket. ctx is told before a wait for the disk (vfs.WillWait).
 func (t *Tier) readLocal(ctx context.Context, parts []extent.Extent, pieces []readcache.Piece, p purpose) {
-	t.awaitReadable(ctx)
+	if !p.isCommand() || !t.Searchable() {
+		t.awaitReadable(ctx)
+	}
 	t.fromDiskOrPool(ctx, parts, pieces, p)
 	for i := range pieces {
 		x, piece := &parts[i], &pieces[i]

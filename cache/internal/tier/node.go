@@ -98,6 +98,7 @@ func Open(opt Options) (*Node, error) {
 	n, err := load(opt)
 	if err == nil && opt.Journal != nil {
 		n.spawn(n.cleanLoop)
+		n.spawn(n.locatorLoop)
 	}
 	return n, err
 }
@@ -117,14 +118,14 @@ func load(opt Options) (*Node, error) {
 	if _, err := opt.FS.Stat(opt.Path); errors.Is(err, fs.ErrNotExist) || opt.DiskBytes <= 0 {
 		pool.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache
 	}
-	disk, linesLoaded := memory.StartDisk(opt.FS, opt.Path, opt.DiskBytes)
+	disk, linesSearchable, linesLoaded := memory.StartDisk(opt.FS, opt.Path, opt.DiskBytes)
 	n.Memory, n.disk = memory, disk
 	n.pool = pool.New(pool.Options{
 		FS: opt.FS, Path: opt.Path, MemoryBytes: opt.MemoryBytes / 2, Logger: opt.Logger, OnWriteFailure: opt.Files.Note,
 		Journal: opt.Journal, Dir: opt.JournalDir, Incarnation: opt.Incarnation, SegmentBytes: opt.SegmentBytes, OnLoaded: n.outdateLines,
 	})
 	n.ctx, n.stop = context.WithCancel(context.Background())
-	n.beginLoading(linesLoaded)
+	n.beginLoading(linesSearchable, linesLoaded)
 	return n, nil
 }
 
@@ -171,15 +172,13 @@ func (n *Node) ModelMisses() readcache.ModelMisses { return n.disk.ModelMisses()
 // diskTakesReadAhead reports whether fetched data is as safe on the disk as in memory until it is read.
 func (n *Node) diskTakesReadAhead() bool {
 	usage := n.disk.Usage()
-	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && !n.diskRefused.Load()
+	return usage.Capacity-usage.Pinned >= n.opt.MemoryBytes && !n.diskRefused.Load() && isClosed(n.loader.readable)
 }
 
 // settle waits for the disk's queue, unless its writer has yet to begin.
 func (n *Node) settle(ctx context.Context) {
-	select {
-	case <-n.loader.readable:
+	if isClosed(n.loader.readable) {
 		n.disk.Wait(ctx)
-	default:
 	}
 }
 

@@ -86,7 +86,7 @@ func (t *Tier) observe(r *Request, off, n int64) {
 	}
 	run := t.ahead.Follow(off, n)
 	began, scan := t.recorder.Read(now, off, n, run)
-	if !r.Empty() {
+	if !r.Empty() && t.Readable() {
 		from, ahead = t.nextAheadLocked(run)
 	}
 	t.hostMu.Unlock()
@@ -139,7 +139,7 @@ func (t *Tier) frameKey(loc volumelog.Location) readcache.Key {
 // useFrame copies a part from its frame, admits it, and releases the frame.
 func (t *Tier) useFrame(ctx context.Context, ref readcache.Ref, x *extent.Extent, into []byte, p purpose) bool {
 	defer ref.Release()
-	if t.node.disk.Up() {
+	if t.node.disk.Up() && t.Readable() {
 		t.admitFetched(ctx, x.Start, x.Sectors, &frameRun{first: home.FrameOf(x), frames: [][]byte{ref.Bytes()}}, p.source())
 		if p.pri == demand {
 			t.markRead(ctx, x, p.scan)

@@ -105,7 +105,7 @@ func Claim(fsys vfs.FS, c *config.Config, node uuid.UUID) error {
 		old := filepath.Join(c.DataDir, "readcache")
 		if info, err := fsys.Stat(old); err == nil && !info.Dir {
 			_ = fsys.Remove(old) // it only wastes space
-			for _, suffix := range []string{".index", ".recent0", ".recent1"} {
+			for _, suffix := range []string{".index", ".packs", ".locator", ".recent0", ".recent1", ".recent-locator"} {
 				_ = fsys.Remove(old + suffix)
 			}
 		}

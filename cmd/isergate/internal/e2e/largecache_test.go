@@ -14,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/internal/sparsecache"
 	"github.com/isergate/isergate/internal/testtier"
+	"github.com/isergate/isergate/iser/initiator"
 )
 
 // fillCache gives a stopped node a full read cache of sparse files. Its entries name addresses of the
@@ -39,13 +40,95 @@ func (g *gatewayProcess) fillCache(volume string, written, fetched int64) {
 	g.putFile("isergate.yaml", strings.Replace(fileText(g.t, g.dir+"/isergate.yaml"), "read_cache: 64MiB", fmt.Sprintf("read_cache: %dMiB", (written+fetched)>>20), 1))
 }
 
+const largeCacheSettings = "memory: 32GiB\niser: {memory: 128MiB}\ncache: {journal: 256MiB, arena: 128MiB, map_memory: 128MiB, read_cache: 64MiB}\n"
+
+// awaitLocators waits until a node with a filled cache has written the files that speed up its next start.
+func (g *gatewayProcess) awaitLocators() {
+	g.t.Helper()
+	written := func() bool {
+		names, _ := filepath.Glob(filepath.Join(g.data(), "readcache*locator")) // the pattern is valid
+		return len(names) == 2
+	}
+	if !poll(5*time.Minute, written) {
+		g.t.Fatal("the cache has no locators")
+	}
+}
+
+// BenchmarkLargeCacheStart reports the median time from the launch of a gateway until a host has read cached
+// data, in three starts after a stop and three after a kill. Run it with -benchtime 1x.
+func BenchmarkLargeCacheStart(b *testing.B) {
+	for _, gib := range []int64{20, 2048} {
+		for _, kind := range []string{"written", "fetched"} {
+			b.Run(fmt.Sprintf("%dGiB/%s", gib, kind), func(b *testing.B) {
+				written, fetched := gib<<30, int64(0)
+				if kind == "fetched" { // the pool keeps a few files
+					written, fetched = 1<<30, (gib-1)<<30
+				}
+				measureStarts(b, written, fetched)
+			})
+		}
+	}
+}
+
+func measureStarts(b *testing.B, written, fetched int64) {
+	g := newGatewayOn(b, "", largeCacheSettings).start()
+	g.args[slices.Index(g.args, "--portal")+1] = g.portal
+	g.run("volume", "create", "large", "--size", "16TiB", "--target", crashTarget)
+	upload := func(command string) {
+		g.blockIO(command)
+		g.run("volume", "wait", "large", "--level", "object")
+	}
+	upload("write 0 1M") // the cache of a volume without uploads does not survive the restart
+	large := g.show("large").UUID
+	g.stop()
+	g.fillCache(large, written, fetched)
+	g.start()
+	upload("write -P 5 0 1M")
+	g.awaitLocators()
+
+	got := make([]byte, 4096)
+	read := func() error {
+		session, err := initiator.Dial(b.Context(), g.options(overTCP, "iqn.2026-11.io.isergate:start", crashTarget))
+		if err != nil {
+			return err
+		}
+		defer session.Kill()
+		lun, err := session.OpenLUN(b.Context(), 0)
+		if err != nil {
+			return err
+		}
+		return lun.Read(b.Context(), 0, got)
+	}
+	for name, end := range map[string]func(){"stop": func() { g.stop() }, "kill": g.kill} {
+		var took []time.Duration
+		for range 3 {
+			end()
+			began := time.Now()
+			g.launch()
+			for err := read(); err != nil; err = read() {
+				if time.Since(began) > time.Minute {
+					b.Fatal(err)
+				}
+				time.Sleep(5 * time.Millisecond)
+			}
+			took = append(took, time.Since(began))
+			if cache := g.show("large").Cache; got[0] != 5 || cache.HitBytes == 0 || cache.MissBytes > 0 {
+				b.Fatalf("the host has read %d, and the cache reports %+v", got[0], cache)
+			}
+		}
+		slices.Sort(took)
+		b.ReportMetric(took[1].Seconds()*1e3, "ms/after-"+name)
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
 // Each node has 2 TiB cached, and takes about 1 GiB of memory.
 func TestLargeCachesKeepTheirLeases(t *testing.T) {
 	testtier.Long.Only(t)
 	need(t, "qemu-io")
 	const cached, written, fetched = "isergate_readcache_media_bytes", 1536 << 30, 512 << 30
 	c := startNodes(t, "file://"+t.TempDir(), 3, nil, func(g *gatewayProcess) {
-		g.putFile("isergate.yaml", "memory: 32GiB\niser: {memory: 128MiB}\ncache: {journal: 256MiB, arena: 128MiB, map_memory: 128MiB, read_cache: 64MiB}\n")
+		g.putFile("isergate.yaml", largeCacheSettings)
 	})
 	c.all[0].run("volume", "create", "crash", "--size", "1GiB", "--target", crashTarget)
 	c.all[0].run("volume", "create", "large", "--size", "16TiB", "--target", crashTarget)
@@ -94,6 +177,7 @@ func TestLargeCachesKeepTheirLeases(t *testing.T) {
 	})
 
 	other := c.all[(slices.Index(c.all, owner)+1)%3]
+	other.awaitLocators()
 	other.kill()
 	other.start()
 	owner.blockIO("write -P 5 0 8M")
