@@ -164,7 +164,7 @@ func TestMissesDoNotWaitForTheIndex(t *testing.T) {
 			succeed(t, r.w.disk.Corrupt(name, 0, bytes.Repeat([]byte{1}, int(info.Size))))
 		}
 		r.restartHeld()
-		if took := r.read(0, 6<<20); took > time.Second || r.bucket.gets.Load() == 0 {
+		if took := r.read(1<<20, 4096) + r.read(0, 6<<20); took > time.Second || r.bucket.gets.Load() == 0 {
 			t.Errorf("damaged data took %v and %d GETs", took, r.bucket.gets.Load())
 		}
 		gets := r.bucket.gets.Load()

@@ -69,8 +69,10 @@ func TestLocatorFindsWhatTheIndexHad(t *testing.T) {
 				readThrough(t, v, rng.Uint64N(lines)*packCells+rng.Uint64N(2), 1)
 			}
 			saver.Wait()
-			v.d.SetShare(Share{Claimed: fileBytes(slots)})
-			v.d.Yield(ctx, fileBytes(slots-2))
+			v.Outdate(0, lines/2*LineSectors)
+			if !v.d.Yield(ctx, fileBytes(uint32(v.d.Usage().Used/lineBytes))) {
+				t.Fatal("nothing was moved")
+			}
 			var had []uint64
 			for line := range uint64(lines) {
 				for _, sector := range []uint64{line * LineSectors, line*LineSectors + blockSectors} {
