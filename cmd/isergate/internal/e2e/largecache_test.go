@@ -71,7 +71,7 @@ func BenchmarkLargeCacheStart(b *testing.B) {
 }
 
 func measureStarts(b *testing.B, written, fetched int64) {
-	g := newGatewayOn(b, "", largeCacheSettings).start()
+	g := newGatewayOn(b, "", largeCacheSettings, "--open").start()
 	g.args[slices.Index(g.args, "--portal")+1] = g.portal
 	g.run("volume", "create", "large", "--size", "16TiB", "--target", crashTarget)
 	upload := func(command string) {
