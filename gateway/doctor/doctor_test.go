@@ -65,6 +65,7 @@ func TestThresholds(t *testing.T) {
 	large := &config.Config{DataDir: "/d", Memory: 6 * units.GiB, Cache: config.Cache{ReadCache: 2 * units.TiB}}
 	large.Complete()
 	expect(t, Warning, "at least 135168", judgeLimits(large, "it", 65536, units.TiB)...)
+	expect(t, Warning, "need not reopen", judgeLimits(large, "it", 65536, units.TiB)...)
 	expect(t, Warning, "or better 32GiB", judgeLimits(large, "it", 524288, units.TiB)...)
 	expect(t, OK, "median 1ms, maximum 1s", judgeSyncs("/d", []time.Duration{time.Second, 0, time.Millisecond}))
 	expect(t, Warning, "SSD", judgeSyncs("/d", []time.Duration{time.Second, 0, 11 * time.Millisecond}))

@@ -31,6 +31,9 @@ func judgeLimits(c *config.Config, who string, files uint64, memory units.Size) 
 	f := Finding{"open files", OK, fmt.Sprintf("%s may open %d, %d needed", who, files, need), ""}
 	if enough := max(need+spareFiles, c.SuitableFiles()); files < enough {
 		f.Result, f.Remedy = Warning, fmt.Sprintf("raise the limit to at least %d (systemd: LimitNOFILE=, shell: ulimit -n)", enough)
+		if files >= need+spareFiles {
+			f.Remedy += ", so that cached reads need not reopen their files"
+		}
 	}
 	if files < need {
 		f.Result = Failed
