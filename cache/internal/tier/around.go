@@ -32,11 +32,12 @@ func (t *Tier) around(missing []want) (guesses []want) {
 	if budget.bytes < minAround {
 		return nil
 	}
-	size := min(budget.bytes, t.fetcher.aroundLimit(budget.concurrent))
+	missed := int64(last.End()-first.Start) * work.SectorBytes
+	size := min(budget.bytes, t.fetcher.aroundLimit(missed, budget.concurrent))
 	if size < minAround {
 		return nil
 	}
-	if (last.End()-first.Start)*work.SectorBytes >= minAround {
+	if missed >= minAround {
 		size = min(size, aroundBytes)
 	}
 	const line = readcache.LineSectors
@@ -108,13 +109,13 @@ func (t *Tier) isWithAncestor(x extent.Extent) bool {
 }
 
 // aroundLimit returns the largest region that would delay no read much.
-func (f *Fetcher) aroundLimit(concurrent bool) int64 {
+func (f *Fetcher) aroundLimit(missed int64, concurrent bool) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.waiting[0] > 0 || f.buffers[0] >= f.memory/6 || f.failures > 0 {
 		return 0
 	}
-	return f.timing.link.region(time.Now(), concurrent)
+	return f.timing.link.region(time.Now(), missed, concurrent)
 }
 
 // guessBuffer returns by how much guesses have enlarged the buffer of a demand fetch. That has an

@@ -67,15 +67,17 @@ func (l *linkSpeed) perRoundTrip() int64 {
 // region returns how much to fetch around a miss. On a slow link, that may add one and a half round trips.
 // Concurrent misses get nothing there: they already share their waits, and would delay each other.
 // An occasional region of the usual size finds out whether the link is still slow.
-func (l *linkSpeed) region(now time.Time, concurrent bool) int64 {
+// missed is the size of the miss, in bytes.
+func (l *linkSpeed) region(now time.Time, missed int64, concurrent bool) int64 {
 	bytes := l.perRoundTrip()
+	measuresRoundTrip := l.largeInARow >= maxLargeInARow && missed <= smallFrames*volumelog.FramePayload
 	switch {
 	case bytes == maxAround:
 		return maxAround
 	case l.isOld(now, l.measured) && l.isOld(now, l.probed):
 		l.probed = now
 		return aroundBytes
-	case concurrent, l.largeInARow >= maxLargeInARow:
+	case concurrent, measuresRoundTrip:
 		return 0
 	}
 	return min(bytes*3/2, maxAround)

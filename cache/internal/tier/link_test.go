@@ -18,7 +18,7 @@ type testLink struct {
 // meanRegion returns the average size of the GETs for 500 misses, after 500 others.
 func (l *testLink) meanRegion(mbits int64, roundTrip, jitter time.Duration, concurrent bool) (mean int64) {
 	for i := range int64(1000) {
-		bytes := l.region(l.now, concurrent)
+		bytes := l.region(l.now, 4096, concurrent)
 		if bytes < minAround {
 			bytes = volumelog.FramePayload
 		}
@@ -65,5 +65,17 @@ func TestRegionFollowsALinkThatChanges(t *testing.T) {
 		if got < want || got > want*5/4 {
 			t.Errorf("%d KiB at %d Mbit/s", got>>10, mbits)
 		}
+	}
+}
+
+// Leaving out the guesses would not make such a GET small, so the volume would never guess again.
+func TestLargeMissesDoNotWaitForASmallGet(t *testing.T) {
+	var l linkSpeed
+	now := time.Now()
+	for range 2 * maxLargeInARow {
+		l.observe(now, 16, 62*time.Millisecond)
+	}
+	if small, large := l.region(now, 4096, false), l.region(now, 512<<10, false); small != 0 || large < aroundBytes {
+		t.Errorf("regions of %d bytes around a small miss, and %d around a large one", small, large)
 	}
 }
