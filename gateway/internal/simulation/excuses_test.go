@@ -2,12 +2,14 @@ package simulation
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // An excuse names the disaster or mistake in the model that prevents progress until an operator
@@ -162,15 +164,18 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 
 // namesUncopyableOrphan reports whether a problem is about a volume that the site no longer lists, and the
 // model knows why it cannot be copied: its source is damaged, or the mirror has another site's history of it.
+// Below format level 5, a clone that any site has restored in the mirror is a reason too.
 func (t simTurn) namesUncopyableOrphan(p api.Problem) bool {
 	differs := strings.Contains(p.Detail, "the source lacks volumes/")
 	damaged := differs || strings.Contains(p.Detail, "the source is damaged")
 	for _, m := range t.site.state.Mirrors {
 		if strings.HasSuffix(p.ID, ":"+m.Name) {
-			livedThere := func(c *modelCopy) bool { return c.site != t.site && c.bucket.url == m.URL }
+			inMirror := func(c *modelCopy) bool { return c.bucket.url == m.URL }
+			livedThere := func(c *modelCopy) bool { return c.site != t.site && inMirror(c) }
 			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
 				explained := damaged && v.restsOnDamage(t.bucketAt(m.Source)) || differs && slices.ContainsFunc(v.copies, livedThere)
-				return strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && explained
+				needsPin := strings.Contains(p.Detail, fmt.Sprintf("its clone %s %v", v.id, volumelog.ErrPinNeeded)) && slices.ContainsFunc(v.copies, inMirror)
+				return needsPin || strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && explained
 			})
 		}
 	}
