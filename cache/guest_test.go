@@ -2,6 +2,7 @@ package cache
 
 import (
 	"math"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -17,6 +18,7 @@ import (
 
 func withGuests(t *testing.T, f func(*testing.T, *guestSite)) {
 	testtier.SlowUnderRace(t)
+	defer debug.SetGCPercent(debug.SetGCPercent(100)) // the buckets and disks are in memory, and take gigabytes
 	synctest.Test(t, func(t *testing.T) { f(t, newGuestSite(t)) })
 }
 
