@@ -31,6 +31,7 @@ number is refused.`,
 				return err
 			}
 			c.warnOfSourceInUse(ctx, node, args[0])
+			c.warnOfOtherWriters(ctx, node, a)
 			c.noteOtherLUNs(ctx, node, a)
 			if a.FormerLUN != nil {
 				c.note("the disk is now LUN %d, because a QEMU guest may still have LUN %d open, and would corrupt it. "+
@@ -48,6 +49,28 @@ number is refused.`,
 	lun = lunFlag(cmd)
 	cmd.Flags().Lookup("lun").Usage = "logical unit number (default: the disk's former one, that at its other hosts, or an unused one)"
 	return cmd
+}
+
+// warnOfOtherWriters names the other hosts and targets that can write to a disk attached for writing.
+func (c *cli) warnOfOtherWriters(ctx context.Context, node *api.Client, a api.Attachment) {
+	if a.ReadOnly || a.Snapshot != "" {
+		return
+	}
+	v, _ := node.Volume(ctx, a.VolumeUUID) // the disk is attached, with or without the warning
+	var writers []string
+	for _, m := range v.Mappings {
+		switch {
+		case m.ReadOnly || m.Target == a.Target:
+		case m.Host == "":
+			writers = append(writers, "the hosts of "+m.Target)
+		default:
+			writers = append(writers, hostOf(m.HostName, m.Host))
+		}
+	}
+	if writers != nil {
+		c.warn("%s can also write to volume %s. Two hosts that mount it will corrupt it, unless they use a cluster file system",
+			shortList(writers), a.Volume)
+	}
 }
 
 // noteOtherLUNs names the hosts that have an attached disk at another number.

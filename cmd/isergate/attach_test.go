@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -17,6 +18,23 @@ func TestAttachCommands(t *testing.T) {
 	s.exits(exitUsage, "volume detach v", "--all")
 	s.ok("volume detach v --all", "detached from "+shellHost)
 	s.ok("volume detach v "+shellHost, "no such attachment")
+}
+
+func TestAttachWarnsOfASecondWriter(t *testing.T) {
+	s := startShell(t)
+	for _, host := range []string{"db1", "db2", "backup"} {
+		s.ok("host add " + host + " " + shellHost + host)
+	}
+	s.ok("volume create v --size 1MiB")
+	s.ok("snapshot create v s")
+	for _, args := range []string{"v backup --read-only", "v db1", "v db1", "v backup --read-only", "v@s db2"} {
+		if _, stderr := s.exits(exitOK, "volume attach "+args); strings.Contains(stderr, "warning") {
+			t.Errorf("volume attach %s: %s", args, stderr)
+		}
+	}
+	s.exits(exitOK, "volume attach v db2", "warning: db1 can also write to volume v.", "CHAP secret")
+	s.ok("volume create mapped --size 1MiB --target " + shellHost + "-own")
+	s.exits(exitOK, "volume attach mapped db1", "warning: the hosts of "+shellHost+"-own can also write")
 }
 
 func TestAttachAtAChosenLUN(t *testing.T) {
