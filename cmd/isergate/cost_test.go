@@ -49,6 +49,22 @@ func TestRecoveryPointFlag(t *testing.T) {
 	want("heir", 10)
 }
 
+func TestCostHasNoStandbyJobWithoutAStandby(t *testing.T) {
+	t.Parallel()
+	s := startShell(t)
+	s.ok("volume create db --size 1MiB")
+	var jobs []string
+	for deadline := time.Now().Add(2 * time.Minute); !slices.Contains(jobs, "site_record"); time.Sleep(50 * time.Millisecond) {
+		jobs = nil
+		for _, j := range decoded[api.Cost](t, s.ok("cost -o json")).Jobs {
+			jobs = append(jobs, j.Job)
+		}
+		if slices.Contains(jobs, "standby") || time.Now().After(deadline) {
+			t.Fatalf("jobs %v, want site_record and no standby", jobs)
+		}
+	}
+}
+
 func TestCost(t *testing.T) {
 	t.Parallel()
 	s := startShell(t)

@@ -23,6 +23,7 @@ const (
 	Mirror     Job = "mirror"         // copies, audits and deletions in a mirror
 	Export     Job = "export"         // exports and diffs
 	Standby    Job = "standby"        // publishing to a standby site, and following the active one
+	SiteRecord Job = "site_record"    // the record from which a lost site is rebuilt
 	Restore    Job = "restore"        // restores, rollbacks and new clones
 	Flatten    Job = "flatten"        // copying what a clone inherits
 	Listing    Job = "listing"        // measuring the buckets for the estimate

@@ -85,7 +85,7 @@ func (r *Recorder) Schedule(term *jobs.Term) {
 	}, func(c *recordCopy) *jobs.Term {
 		t := term.For(jobs.Subject{Bucket: c.URL})
 		t.Add(&c.task, jobs.Job{Name: "site-record", Period: interval, Retry: interval, MaxRetry: heartbeat, Run: func(ctx context.Context) error {
-			return r.round(meter.WithJob(ctx, meter.Standby), c, false)
+			return r.round(meter.WithJob(ctx, meter.SiteRecord), c, false)
 		}})
 		return t
 	})
