@@ -7,6 +7,10 @@ type Load struct {
 	ReadBytesPerSecond  float32 `json:"read_bytes_per_second"`
 	WriteBytesPerSecond float32 `json:"write_bytes_per_second"`
 	LatencySeconds      float32 `json:"latency_seconds"` // the mean of reads and writes together
+
+	// These divide the reads of uploaded data into read cache hits and misses.
+	HitBytesPerSecond  float32 `json:"hit_bytes_per_second,omitempty"`
+	MissBytesPerSecond float32 `json:"miss_bytes_per_second,omitempty"`
 }
 
 // HostLoad averages the commands with data that a host has sent in the last 15 seconds, whether they

@@ -152,6 +152,8 @@ func (h *history) load() api.Load {
 		ReadIOPS: c[charts.ReadCount] / seconds, ReadBytesPerSecond: c[charts.ReadBytes] / seconds,
 		WriteIOPS: c[charts.WriteCount] / seconds, WriteBytesPerSecond: c[charts.WriteBytes] / seconds,
 		LatencySeconds: (c[charts.ReadTime] + c[charts.WriteTime]) / commands / 1e9,
+
+		HitBytesPerSecond: c[charts.HitBytes] / seconds, MissBytesPerSecond: c[charts.MissBytes] / seconds,
 	}
 }
 

@@ -39,6 +39,14 @@ func TestHistory(t *testing.T) {
 	}
 }
 
+func TestLoadHasTheHitRatioOfTheChart(t *testing.T) {
+	var h history
+	h.add(time.Time{}, 1, [counters]int64{charts.ReadCount: 4, charts.HitBytes: 1500, charts.MissBytes: 500}, true)
+	if l, s := h.load(), h.describe().Samples[0]; l.HitBytesPerSecond != 300 || l.MissBytesPerSecond != 100 || *s.HitRatio != 0.75 {
+		t.Errorf("load %+v, sample %+v", l, s)
+	}
+}
+
 func TestLoad(t *testing.T) {
 	var h history
 	totals := [counters]int64{charts.ReadCount: 30, charts.ReadBytes: 3000, charts.ReadTime: 1e9, charts.WriteCount: 90, charts.WriteBytes: 600, charts.WriteTime: 2e9}
