@@ -73,6 +73,7 @@ type DrilledVolume struct {
 	LastWrite *time.Time `json:"last_write"` // null if it has none
 	Sampled   int        `json:"sampled"`    // sectors that were read and authenticated
 	Error     string     `json:"error,omitempty"`
+	Trashed   bool       `json:"trashed,omitempty"` // it is an entry of the trash
 }
 
 // Progress returns the volumes done and planned. It may be called during Run.
@@ -238,7 +239,7 @@ func unrecorded(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRi
 }
 
 func (d *Drill) tryVolume(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, v standby.Volume) (DrilledVolume, error) {
-	out := DrilledVolume{Name: v.Name, UUID: v.ID.String()}
+	out := DrilledVolume{Name: v.Name, UUID: v.ID.String(), Trashed: v.Trashed()}
 	need := volumelog.Need{Depth: volumelog.DepthListing, Keys: volumelog.NewKeys(v.ID, ring, false)}
 	if d.Verify {
 		need.Depth = volumelog.DepthPayloads

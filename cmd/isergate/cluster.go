@@ -284,7 +284,7 @@ func drainPending(s api.Cluster, name string) (string, error) {
 	case n.State != "draining":
 		return "", api.Errorf(api.CodeConflict, "node %s was undrained before the drain finished", name)
 	case n.Copies > 0:
-		return fmt.Sprintf("node %s still holds %s, and serves %d of them", name, units.Count(int64(n.Copies), "volume"), n.Owns), nil
+		return fmt.Sprintf("node %s still holds %s, and serves %d of them", name, api.AndTrash(units.Count(n.Copies-n.CopiesTrash, "volume"), n.CopiesTrash), n.Owns-n.OwnsTrash), nil
 	case n.DrainPending != "":
 		return fmt.Sprintf("node %s is not drained: %s", name, n.DrainPending), nil
 	}
@@ -315,7 +315,7 @@ func (c *cli) warnFewer(ctx context.Context, node *api.Client) {
 	}
 	var fewer []string
 	for _, v := range volumes {
-		if len(v.Replicas) > takers {
+		if len(v.Replicas) > takers && v.Trash == nil {
 			fewer = append(fewer, v.Name)
 		}
 	}
@@ -340,7 +340,7 @@ func served(ctx context.Context, node *api.Client) bool {
 func belowQuorumNote(volumes []api.Volume) string {
 	var names []string
 	for _, v := range volumes {
-		if v.Policy.Ack == "memory" || v.Policy.Ack == "local" {
+		if weak := v.Policy.Ack == "memory" || v.Policy.Ack == "local"; weak && v.Trash == nil {
 			names = append(names, v.Name)
 		}
 	}

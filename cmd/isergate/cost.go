@@ -34,7 +34,7 @@ Without VOLUME, also estimate the hosts' cache misses and their price with a rea
 				var v api.Volume
 				v, err = node.Volume(ctx, args[0])
 				cost.Volumes = slices.DeleteFunc(cost.Volumes, func(x api.VolumeCost) bool { return x.UUID != v.UUID })
-				cost.ReadCache, cost.Stores = nil, nil // volumes share them
+				cost.ReadCache, cost.Stores, cost.Trash = nil, nil, nil // volumes share them
 				for _, x := range cost.Volumes {
 					cost.CostAmounts, cost.ObservedSeconds, cost.Notes = x.CostAmounts, x.ObservedSeconds, x.Notes
 					cost.Mirrors, cost.Jobs, cost.Unassigned, cost.Budget, cost.BudgetedTotal = x.Mirrors, nil, api.CostFigures{}, 0, 0
@@ -129,10 +129,19 @@ func printCost(w io.Writer, cost api.Cost) {
 	}
 	sum := api.VolumeCost{Name: "(total)", CostAmounts: cost.CostAmounts, Unobserved: len(cost.Volumes) > 0}
 	row(w, "VOLUME", "STORED", "STORAGE", "REQUESTS", "EGRESS", "TOTAL", "OBSERVED")
+	trashUnmeasured := false
 	for _, v := range cost.Volumes {
 		sum.StoredBytes += v.StoredBytes
+		if v.Trashed && cost.Trash != nil {
+			sum.Unobserved = sum.Unobserved && v.Unobserved
+			trashUnmeasured = trashUnmeasured || v.Unmeasured
+			continue
+		}
 		sum.Unmeasured, sum.Unobserved = sum.Unmeasured || v.Unmeasured, sum.Unobserved && v.Unobserved
 		line(v, units.FormatDuration(time.Duration(v.ObservedSeconds)*time.Second))
+	}
+	if t := cost.Trash; t != nil {
+		line(api.VolumeCost{Name: trashRow(t.Entries), CostAmounts: t.CostAmounts, StoredBytes: t.StoredBytes, Unmeasured: trashUnmeasured, Unobserved: sum.Unobserved}, "-")
 	}
 	for _, m := range cost.Mirrors {
 		sum.StoredBytes += m.StoredBytes

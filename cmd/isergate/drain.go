@@ -90,9 +90,10 @@ func (c *cli) uploadSite(ctx context.Context, node *api.Client) error {
 	if node.Stale() {
 		return api.Errorf(api.CodeUnavailable, "cannot drain the site without a quorum: run the command on another node")
 	}
+	live, _ := withoutTrash(volumes)
 	var uploaded atomic.Int64
 	defer c.progress(func() string {
-		return fmt.Sprintf("drain: %d of %d volumes are in the bucket", uploaded.Load(), len(volumes))
+		return fmt.Sprintf("drain: %d of %d volumes are in the bucket", uploaded.Load(), len(live))
 	})()
 	var waits errgroup.Group
 	waits.SetLimit(parallelUploadWaits)
@@ -102,12 +103,14 @@ func (c *cli) uploadSite(ctx context.Context, node *api.Client) error {
 			if err != nil && api.ReasonOf(err) != api.ReasonVolumeNotFound { // it may have been deleted meanwhile
 				return err
 			}
-			uploaded.Add(1)
+			if v.Trash == nil {
+				uploaded.Add(1)
+			}
 			return nil
 		})
 	}
 	if err := waits.Wait(); err != nil {
-		return fmt.Errorf("only %d of %d volumes are known to be in the bucket: %w", uploaded.Load(), len(volumes), err)
+		return fmt.Errorf("only %d of %d volumes are known to be in the bucket: %w", uploaded.Load(), len(live), err)
 	}
 	return nil
 }

@@ -62,7 +62,8 @@ To rebuild a lost site, you need no export: see "isergate recovery rebuild".`,
 		if err := textfile.Write(args[0], text); err != nil {
 			return err
 		}
-		return c.done("Exported %s and %s to %s.", units.Count(len(export.Volumes), "volume"), units.Count(len(export.Targets), "target"), args[0])
+		live := slices.DeleteFunc(slices.Clone(export.Volumes), func(v api.ExportedVolume) bool { return v.Trash != nil })
+		return c.done("Exported %s and %s to %s.", api.AndTrash(units.Count(len(live), "volume"), len(export.Volumes)-len(live)), units.Count(len(export.Targets), "target"), args[0])
 	})
 	return cmd
 }

@@ -69,8 +69,15 @@ func printJobRows(w io.Writer, jobs []api.Job, nodeName func(id string) string, 
 			j.LastSuccess, j.FailingSince = oldest(j.LastSuccess, jobs[n].LastSuccess), oldest(j.FailingSince, jobs[n].FailingSince)
 		}
 		subject, period := subjectOf(j), "-"
-		if jobs = jobs[n:]; n > 1 {
-			subject = fmt.Sprint(n, " volumes")
+		live := slices.DeleteFunc(slices.Clone(jobs[:n]), func(x api.Job) bool { return x.Trashed })
+		switch jobs = jobs[n:]; {
+		case eachVolume, n == 1 && j.Error != "":
+		case len(live) == 0:
+			subject = trashRow(n)
+		case len(live) == 1:
+			subject = api.AndTrash(subjectOf(live[0]), n-1)
+		default:
+			subject = api.AndTrash(fmt.Sprint(len(live), " volumes"), n-len(live))
 		}
 		if j.PeriodSeconds > 0 {
 			period = units.FormatDuration(time.Duration(j.PeriodSeconds * float64(time.Second)))

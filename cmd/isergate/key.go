@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -62,18 +63,29 @@ func (c *cli) printKeys(w io.Writer, keys api.Keys) {
 	}
 	row(w)
 	row(w, "VOLUME", "UUID", "MASTER KEY")
-	for _, v := range keys.Volumes {
-		row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
-	}
+	printVolumeKeys(w, keys.Volumes)
 	for _, m := range keys.Mirrors {
 		row(w)
 		row(w, "IN MIRROR "+m.Name, "UUID", "MASTER KEY")
 		if m.Error != "" {
 			row(w, "(all volumes)", "-", "unknown: keep all keys")
 		}
-		for _, v := range m.Volumes {
+		printVolumeKeys(w, m.Volumes)
+	}
+}
+
+// printVolumeKeys prints one row for the entries of the trash that share a master key.
+func printVolumeKeys(w io.Writer, volumes []api.VolumeKey) {
+	trash := map[string]int{}
+	for _, v := range volumes {
+		if v.Trashed {
+			trash[v.MasterKey]++
+		} else {
 			row(w, cmp.Or(v.Name, "(only in the bucket)"), v.UUID, dash(v.MasterKey))
 		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(trash)) {
+		row(w, trashRow(trash[key]), "-", dash(key))
 	}
 }
 

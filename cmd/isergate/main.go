@@ -189,7 +189,7 @@ func (c *cli) connect() (*api.Client, error) {
 		}
 		token = text
 	}
-	return c.newClient(c.address(), api.ClientOptions{Token: cleanToken(token), CAFile: c.caFile})
+	return c.newClient(c.address(), api.ClientOptions{Token: cleanToken(token), CAFile: cmp.Or(c.caFile, os.Getenv("ISERGATE_API_CA"))})
 }
 
 // command is the whole command line.
@@ -208,7 +208,7 @@ func (c *cli) command() *cobra.Command {
 	flags.StringVar(&c.api, "api", address, "address of the gateway's API: unix:PATH or https://HOST:PORT (environment: ISERGATE_API)")
 	c.apiGiven = func() bool { return flags.Changed("api") || os.Getenv("ISERGATE_API") != "" }
 	flags.StringVar(&c.tokenFile, "token-file", "", "file with the API's token, for https (environment: ISERGATE_TOKEN)")
-	flags.StringVar(&c.caFile, "api-ca", "", "file with certificates to trust, for https")
+	flags.StringVar(&c.caFile, "api-ca", "", "file with certificates to trust, for https (environment: ISERGATE_API_CA)")
 	flags.StringVarP(&c.output, "output", "o", "table", "table or json; with json, errors and warnings on standard error are JSON too")
 	root.AddCommand(
 		c.serve(), c.status(), c.volume(), c.target(), c.lun(), c.acl(), c.session(), c.events(), c.bucket(), c.drain(), c.cluster(), c.devCluster(), c.dashboard(), c.bench(), c.decode(), c.version(),

@@ -27,7 +27,7 @@ func (c *cli) mirror() *cobra.Command {
 		RunE: shows(c, (*api.Client).Mirrors, func(w io.Writer, all []api.Mirror) {
 			row(w, "NAME", "URL", "STATE", "CURRENT", "LAG", "DELETE AFTER", "RATE", "SSE", "CLASS", "ERROR")
 			for _, m := range all {
-				row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent, m.Volumes),
+				row(w, m.Name, api.ReadableURLs(m.URL), m.State, fmt.Sprintf("%d of %d", m.VolumesCurrent-m.TrashedCurrent, m.Volumes-m.Trashed),
 					mirrorLag(m.State, m.LagSeconds), formatSeconds(m.DeleteAfterSeconds), config.Rate(m.MaxBytesPerSecond).String(),
 					dash(m.SSE), dash(m.StorageClass), dash(shorten(m.Error, 200)))
 			}

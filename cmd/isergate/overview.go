@@ -52,7 +52,7 @@ func serves(n api.ClusterNode) any {
 	case api.NodeDown, api.NodeUnknown:
 		return "-"
 	}
-	return n.Owns
+	return n.Owns - n.OwnsTrash
 }
 
 // nodeName marks the node that was asked.

@@ -87,8 +87,10 @@ func printProblems(w io.Writer, problems []api.Problem, details bool) {
 			severity = "DISMISSED"
 		}
 		fmt.Fprintf(w, "%s %s, since %s\n  %s\n  Next: %s\n", severity, p.ID, when(&p.Since), printable(p.Summary), printable(p.Advice()))
-		if details && len(p.Volumes) > 0 {
-			fmt.Fprintf(w, "  Volumes: %s\n", list(p.Volumes))
+		if live := p.LiveVolumes(); details && len(live) > 0 {
+			fmt.Fprintf(w, "  Volumes: %s\n", api.AndTrash(list(live), len(p.Trashed)))
+		} else if details && len(p.Trashed) > 0 {
+			fmt.Fprintf(w, "  In the trash: %s\n", shortList(p.Trashed))
 		}
 		if details && p.Detail != "" {
 			fmt.Fprintf(w, "  Detail: %s\n", printable(p.Detail))

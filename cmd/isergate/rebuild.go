@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -98,15 +99,20 @@ rebuild would fail or leave anything out.
 func printDrill(w io.Writer, r gateway.DrillResult) {
 	row(w, "Site", shortID(r.Site)+" with "+units.Names("node", r.Nodes))
 	row(w, "Last change", when(&r.Recorded))
+	live := slices.DeleteFunc(slices.Clone(r.Volumes), func(v gateway.DrilledVolume) bool { return v.Trashed })
 	row(w, "Brings back", list([]string{
-		units.Count(len(r.Volumes), "volume"), units.Count(r.Targets, "target"), units.Count(r.Schedules, "schedule"),
+		units.Count(len(live), "volume"), units.Count(r.Targets, "target"), units.Count(r.Schedules, "schedule"),
 		units.Count(len(r.Mirrors), "mirror"), units.Count(r.Tokens, "token"),
 	}))
+	if n := len(r.Volumes) - len(live); n > 0 {
+		restorable := slices.DeleteFunc(slices.Clone(r.Volumes), func(v gateway.DrilledVolume) bool { return !v.Trashed || v.Error != "" })
+		row(w, "Trash", fmt.Sprintf("%s, %d restorable", api.TrashEntries(n), len(restorable)))
+	}
 	row(w, "Downloaded", size(r.Bytes))
-	if len(r.Volumes) <= briefRows {
+	if len(live) <= briefRows {
 		fmt.Fprintln(w)
 		row(w, "VOLUME", "LAST WRITE", "RESTORABLE")
-		for _, v := range r.Volumes {
+		for _, v := range live {
 			row(w, v.Name, when(v.LastWrite), yes(v.Error == ""))
 		}
 	}

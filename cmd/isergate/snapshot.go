@@ -196,7 +196,12 @@ func shortList(names []string) string {
 
 func printSnapshots(w io.Writer, all []api.Snapshot) {
 	row(w, "SNAPSHOT", "CREATED", "SIZE", "FREES", "LEVEL", "SCHEDULE", "GROUP", "CLONES", "ATTACHED TO")
+	trashed := 0
 	for _, s := range all {
+		if s.Trashed {
+			trashed++
+			continue
+		}
 		name := s.Volume + "@" + s.Name
 		if s.Deleted {
 			name += " (deleted)"
@@ -210,6 +215,9 @@ func printSnapshots(w io.Writer, all []api.Snapshot) {
 			frees = size(*s.FreesBytes)
 		}
 		row(w, name, when(&s.Created), size(s.SizeBytes), frees, s.Level, dash(s.Schedule), dash(fmt.Sprintf("%.8s", s.Group)), shortList(s.Clones), mappings(s.Mappings, false))
+	}
+	if trashed > 0 {
+		fmt.Fprintf(w, "The trash keeps %s: see \"isergate volume list --deleted\".\n", units.Count(trashed, "deleted snapshot"))
 	}
 }
 
@@ -310,8 +318,8 @@ func printLineage(w io.Writer, v api.Volume) {
 	if v.Snapshots.Damaged > 0 {
 		row(w, "Damaged snapshots", fmt.Sprintf(`%d: see "isergate snapshot list %s"`, v.Snapshots.Damaged, v.Name))
 	}
-	if v.Snapshots.Clones > 0 {
-		row(w, "Clones", v.Snapshots.Clones)
+	if s := v.Snapshots; s.Clones > 0 {
+		row(w, "Clones", api.AndTrash(fmt.Sprint(s.Clones-s.TrashedClones), s.TrashedClones))
 	}
 }
 

@@ -106,7 +106,7 @@ The command can be repeated after a failure. "isergate standby promote" at this 
 				c.warn("%s", text)
 			}
 			return c.print(s, func(w io.Writer) {
-				fmt.Fprintf(w, "Handed over %s and %s. This site is a standby.\n", units.Count(s.TotalVolumes, "volume"), units.Count(s.Targets, "target"))
+				fmt.Fprintf(w, "Handed over %s and %s. This site is a standby.\n", api.AndTrash(units.Count(s.TotalVolumes-s.TrashedVolumes, "volume"), s.TrashedVolumes), units.Count(s.Targets, "target"))
 				fmt.Fprintln(w, `Run "isergate standby promote" at the other site.`)
 			})
 		}),
@@ -175,7 +175,7 @@ func (c *cli) printRehearsal(p api.Promoted, err error) error {
 	}
 	err = c.print(p, func(w io.Writer) {
 		if len(p.Obstacles) == 0 {
-			fmt.Fprintf(w, "Ready to take over %s and %s. Nothing was changed.\n", units.Count(len(p.Volumes), "volume"), units.Count(p.Targets, "target"))
+			fmt.Fprintf(w, "Ready to take over %s and %s. Nothing was changed.\n", p.DescribeVolumes(), units.Count(p.Targets, "target"))
 		}
 	})
 	if len(p.Obstacles) > 0 {
@@ -215,12 +215,10 @@ func printPromoted(w io.Writer, p api.Promoted) {
 		fmt.Fprintln(w, "This site is active.")
 		return
 	}
-	if len(p.Volumes)-p.Failed <= briefRows {
+	if taken := slices.DeleteFunc(slices.Clone(p.Volumes), func(v api.PromotedVolume) bool { return v.Error != "" || v.Trashed }); len(taken) <= briefRows {
 		row(w, "NAME", "UUID", "LAST WRITE")
-		for _, v := range p.Volumes {
-			if v.Error == "" {
-				row(w, v.Name, v.UUID, when(v.LastWrite))
-			}
+		for _, v := range taken {
+			row(w, v.Name, v.UUID, when(v.LastWrite))
 		}
 	} else {
 		var newest *time.Time
@@ -239,7 +237,7 @@ func printPromoted(w io.Writer, p api.Promoted) {
 	} else if p.HandedOver {
 		loss = "They had been handed over, but are not proved complete: see the warnings."
 	}
-	fmt.Fprintf(w, "Took over %s and %s. %s\n", units.Count(len(p.Volumes)-p.Failed, "volume"), units.Count(p.Targets, "target"), loss)
+	fmt.Fprintf(w, "Took over %s and %s. %s\n", p.DescribeVolumes(), units.Count(p.Targets, "target"), loss)
 }
 
 var standbyRoles = map[string]string{
@@ -304,9 +302,11 @@ func printFollowed(w io.Writer, s api.Standby, rows int) {
 	lossKnown := func(v api.StandbyVolume) bool {
 		return v.ReportAgeSeconds != nil || s.HandedOver && (v.State == "current" || v.State == "warming")
 	}
-	total, ready, known := max(s.TotalVolumes, len(s.Volumes)), 0, 0
+	total, ready, readyTrash, known := max(s.TotalVolumes, len(s.Volumes)), 0, 0, 0
 	for _, v := range s.Volumes {
-		if v.State == "current" {
+		if v.State == "current" && v.Trashed {
+			readyTrash++
+		} else if v.State == "current" {
 			ready++
 		}
 		if lossKnown(v) {
@@ -337,7 +337,11 @@ func printFollowed(w io.Writer, s api.Standby, rows int) {
 	if s.Unfenced != "" {
 		row(w, "Fencing", "NOT possible: "+s.Unfenced)
 	}
-	row(w, "Ready", fmt.Sprintf("%d of %s, %s", ready, units.Count(total, "volume"), units.Count(s.Targets, "target")))
+	row(w, "Ready", fmt.Sprintf("%d of %s, %s", ready, units.Count(total-s.TrashedVolumes, "volume"), units.Count(s.Targets, "target")))
+	if s.TrashedVolumes > 0 {
+		row(w, "Trash", fmt.Sprintf("%s, %d ready", api.TrashEntries(s.TrashedVolumes), readyTrash))
+	}
+	s.Volumes = slices.DeleteFunc(slices.Clone(s.Volumes), func(v api.StandbyVolume) bool { return v.Trashed && v.Error == "" })
 	if len(s.Volumes) == 0 {
 		return
 	}

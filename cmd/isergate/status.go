@@ -157,6 +157,7 @@ func printStatus(w io.Writer, s api.Status, h api.Health, details bool) {
 	if s.Bucket.SingleWriter {
 		conditional += ", single writer as configured"
 	}
+	s.VolumeStates = liveStates(s)
 	var states []string
 	total := 0
 	for _, state := range slices.Sorted(maps.Keys(s.VolumeStates)) {
@@ -220,6 +221,9 @@ func printStatus(w io.Writer, s api.Status, h api.Health, details bool) {
 	}
 	row(w, "Access", access)
 	row(w, "Volumes", fmt.Sprintf("%d (%s)", total, list(states)))
+	if s.Trash != nil {
+		row(w, "Trash", trashLine(s.Trash))
+	}
 	row(w, "Durability", contract)
 	row(w, "Dirty", size(s.DirtyBytes))
 	row(w, "Forecast", backlog)
@@ -250,7 +254,7 @@ func contractOf(s api.Status, problems []api.Problem) string {
 	missed := slices.Clone(s.RecoveryPointMissed)
 	for _, p := range problems { // they cover the other nodes
 		if p.Code == api.ProblemRecoveryPointMissed {
-			missed = append(missed, p.Volumes...)
+			missed = append(missed, p.LiveVolumes()...)
 		}
 	}
 	if slices.Sort(missed); len(missed) > 0 {

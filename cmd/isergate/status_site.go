@@ -29,6 +29,7 @@ type siteStatus struct {
 	FullInSeconds *float64             `json:"full_in_seconds,omitempty"`
 	Sessions      int                  `json:"sessions"`
 	Operations    []api.Operation      `json:"operations"`
+	Trash         *api.TrashSummary    `json:"trash,omitempty"`
 
 	events []api.Event
 }
@@ -57,18 +58,27 @@ func summarizeSite(o api.Overview) *siteStatus {
 			site.Sessions += n.Status.Sessions
 		}
 	}
+	if o.Trash != nil {
+		site.Trash = new(*o.Trash)
+		site.Trash.States = map[string]int{} // as the owners see them
+	}
 	for _, v := range o.Volumes {
 		if v.Stale || v.State == "standby" { // its owner does not serve it yet
-			site.VolumeStates[notReporting]++
-			continue
+			v.State = notReporting
 		}
 		site.VolumeStates[v.State]++
+		if v.Trashed && site.Trash != nil {
+			site.Trash.States[v.State]++
+		}
+		if v.State == notReporting {
+			continue
+		}
 		site.DirtyBytes += v.DirtyBytes
 		site.RPOSeconds = max(site.RPOSeconds, v.RPOSeconds)
 		if v.FullInSeconds != nil {
 			site.FullInSeconds = new(min(*v.FullInSeconds, *cmp.Or(site.FullInSeconds, v.FullInSeconds)))
 		}
-		if !v.ContractMet {
+		if !v.ContractMet && !v.Trashed {
 			site.ContractUnmet = append(site.ContractUnmet, v.Name)
 		}
 	}
@@ -81,6 +91,7 @@ func (site *siteStatus) widen(s api.Status) api.Status {
 		return s
 	}
 	s.VolumeStates, s.ContractUnmet, s.Sessions, s.Events = site.VolumeStates, site.ContractUnmet, site.Sessions, site.events
+	s.Trash = site.Trash
 	// The overview is cached briefly, so the node may know of newer writes.
 	s.DirtyBytes = max(s.DirtyBytes, site.DirtyBytes)
 	s.Forecast = api.Forecast{RPOSeconds: max(s.Forecast.RPOSeconds, site.RPOSeconds), FullInSeconds: site.FullInSeconds}

@@ -50,6 +50,47 @@ func printTrash(w io.Writer, t *api.Trash) {
 	}
 }
 
+// trashLine stands for the whole trash wherever volumes are counted or listed.
+func trashLine(t *api.TrashSummary) string {
+	text := api.TrashEntries(t.Entries)
+	if t.Held > 0 {
+		text += fmt.Sprintf(", %d held", t.Held)
+	}
+	if t.NextPurge != nil {
+		text += ", next purge " + when(t.NextPurge)
+	}
+	return text + `: see "isergate volume list --deleted"`
+}
+
+// withoutTrash splits a list into its volumes and the trash, which is nil if it is empty.
+func withoutTrash(all []api.Volume) ([]api.Volume, *api.TrashSummary) {
+	return slices.DeleteFunc(slices.Clone(all), func(v api.Volume) bool { return v.Trash != nil }), api.SummarizeTrash(all)
+}
+
+// printTrashLine ends a table of volumes.
+func printTrashLine(w io.Writer, t *api.TrashSummary) {
+	if t != nil {
+		fmt.Fprintf(w, "Trash: %s.\n", trashLine(t))
+	}
+}
+
+// trashRow is the name of the row that stands for the trash in a table of volumes.
+func trashRow(entries int) string { return "(trash: " + api.TrashEntries(entries) + ")" }
+
+// liveStates returns the number of volumes in each state, without the trash.
+func liveStates(s api.Status) map[string]int {
+	if s.Trash == nil {
+		return s.VolumeStates
+	}
+	states := map[string]int{}
+	for state, n := range s.VolumeStates {
+		if n -= s.Trash.States[state]; n > 0 {
+			states[state] = n
+		}
+	}
+	return states
+}
+
 func printDeletedVolumes(w io.Writer, volumes []api.Volume) {
 	row(w, "NAME", "FORMER NAME", "SIZE", "DELETED", "PURGE AFTER", "HELD BY")
 	slices.SortStableFunc(volumes, func(a, b api.Volume) int {

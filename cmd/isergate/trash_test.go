@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -28,4 +29,31 @@ func TestTrashCommands(t *testing.T) {
 	s.ok("volume list --deleted", "db.deleted-")
 	s.exits(exitFailed, "volume undelete none", "volume restore")
 	s.ok("volume undelete db --as back", "Volume back")
+}
+
+func TestTrashIsOneLine(t *testing.T) {
+	s := startShell(t)
+	s.ok("volume create db --size 1MiB")
+	for _, name := range []string{"a", "b"} {
+		s.ok("snapshot create db " + name)
+		s.ok("volume clone db@" + name + " " + name)
+		s.ok("snapshot delete db@" + name)
+		s.ok("volume delete " + name + " --purge-after 7d")
+	}
+	for command, want := range map[string]string{
+		"status":          `Volumes +1 \(1 available\)\nTrash +2 entries, next purge`,
+		"volume list":     `\ndb .*\nTrash: 2 entries, next purge`,
+		"volume show db":  `Clones +0 \(and 2 entries in the trash\)`,
+		"snapshot list":   `TO\nThe trash keeps 2 deleted snapshots`,
+		"cost":            `\ndb .*\n\(trash: 2 entries\)`,
+		"cluster status":  ` 1 +0 B +0\n`,
+		"job list scrub":  `volume db \(and 2 entries in the trash\)`,
+		"volume coverage": `\ndb .*\n$`,
+		"recovery check":  `\ndb .*\n$`,
+		"config export " + t.TempDir() + "/export": `1 volume \(and 2 entries in the trash\)`,
+	} {
+		if out := s.ok(command); strings.Contains(out, ".deleted-") || !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("%s: want %s and no entry's name:\n%s", command, want, out)
+		}
+	}
 }

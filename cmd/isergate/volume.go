@@ -126,7 +126,7 @@ func (c *cli) volumeList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "list", Short: "List volumes, or rank them by load", Args: cobra.NoArgs,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			filter := api.VolumeFilter{Labels: labels}
+			filter := api.VolumeFilter{Labels: labels, Deleted: api.DeletedInclude}
 			if trash {
 				filter.Deleted = api.DeletedOnly
 			}
@@ -142,10 +142,14 @@ func (c *cli) volumeList() *cobra.Command {
 					}
 				})
 			}
+			volumes, deleted := withoutTrash(volumes)
 			if by.measure != "" {
 				return c.printRankedVolumes(volumes, by)
 			}
-			return c.print(volumes, func(w io.Writer) { printVolumes(w, qualifySurvival(ctx, node, volumes), c.details) })
+			return c.print(volumes, func(w io.Writer) {
+				printVolumes(w, qualifySurvival(ctx, node, volumes), c.details)
+				printTrashLine(w, deleted)
+			})
 		}),
 	}
 	cmd.Flags().BoolVar(&trash, "deleted", false, "list the volumes that can be undeleted instead; JSON has only those with a purge date")

@@ -261,7 +261,7 @@ func (c *Client) unreached(err error) error {
 	case errors.Is(err, io.EOF):
 		return Errorf(CodeUnavailable, "the gateway at %s closed the connection (%w)", c.address, err)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return Errorf(CodeUnavailable, "%s: %w: give the file of the API's certificate authority, for example with --api-ca", c.address, err)
+		return Errorf(CodeUnavailable, "%s: %w: give the file of the API's certificate authority, for example with --api-ca or ISERGATE_API_CA", c.address, err)
 	case Unreachable(err) && strings.HasPrefix(c.address, "https:"):
 		return Errorf(CodeUnavailable, "no gateway is reachable at %s: check that it runs, and that this is its api.listen address (%w)", c.address, err)
 	case Unreachable(err):

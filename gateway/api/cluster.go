@@ -60,6 +60,9 @@ type ClusterNode struct {
 	Owns    int      `json:"owns"`   // volumes that it serves
 	Copies  int      `json:"copies"` // volumes that it holds
 	Portals []string `json:"portals"`
+	// OwnsTrash and CopiesTrash are how many of Owns and Copies are in the trash.
+	OwnsTrash   int `json:"owns_trash,omitempty"`
+	CopiesTrash int `json:"copies_trash,omitempty"`
 	// LeaseSeconds is the node's cluster.lease, as of its last renewal.
 	LeaseSeconds float64 `json:"lease_seconds,omitempty"`
 	// DrainPending says why a draining node cannot be switched off yet.

@@ -40,6 +40,14 @@ type Cost struct {
 	ReadCache *CacheSizing `json:"read_cache,omitempty"`
 	// Stores has the terms of each S3 bucket and mirror.
 	Stores []StoreTerms `json:"stores,omitempty"`
+	// Trash sums those of Volumes that are in the trash.
+	Trash *TrashCost `json:"trash,omitempty"`
+}
+
+// TrashCost is the trash's part of a Cost, without mirrors.
+type TrashCost struct {
+	Entries int `json:"entries"`
+	CostFigures
 }
 
 // StoreTerms says how a bucket is priced.
@@ -150,6 +158,7 @@ type VolumeCost struct {
 	Advice          []CostAdvice `json:"advice"` // the largest saving first
 	Notes           []string     `json:"notes"`  // those of Cost.Notes that apply to this volume
 	Mirrors         []MirrorCost `json:"mirrors,omitempty"`
+	Trashed         bool         `json:"trashed,omitempty"` // see Volume.Trash
 }
 
 // MirrorCost is a mirror's part of a Cost.

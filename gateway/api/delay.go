@@ -14,7 +14,12 @@ type Caller struct {
 	// DeletionDelay is how long whatever the request deletes, shortens or rolls back must stay
 	// recoverable. It is 0 without Token.
 	DeletionDelay time.Duration
+	// Name is the token's, also at a volume's owner. It is empty without Token.
+	Name string
 }
+
+// LoginLinkCaller is the name of a dashboard session that began with a login link.
+const LoginLinkCaller = "@login-link"
 
 type callerKey struct{}
 
@@ -24,12 +29,16 @@ func CallerOf(ctx context.Context) Caller {
 	return c
 }
 
-// delayHeader carries a token's deletion delay from the node that has checked it to the volume's owner.
-const delayHeader = "Isergate-Deletion-Delay"
+// These carry a token's deletion delay and name from the node that has checked it to the volume's owner.
+const (
+	delayHeader = "Isergate-Deletion-Delay"
+	tokenHeader = "Isergate-Token-Name"
+)
 
 func forwardCaller(ctx context.Context, h http.Header) {
 	if c := CallerOf(ctx); c.Token {
 		h.Set(delayHeader, c.DeletionDelay.String())
+		h.Set(tokenHeader, c.Name)
 	}
 }
 
@@ -41,12 +50,16 @@ func (o *Options) caller() Caller {
 	return c
 }
 
-func (o *Options) callerOf(r *http.Request) Caller {
+func (o *Options) callerOf(r *http.Request, p Principal) Caller {
 	if o.Router != nil || o.Caller.Token { // only the handler for peers has neither
-		return o.caller()
+		c := o.caller()
+		if c.Token {
+			c.Name = p.Name
+		}
+		return c
 	}
 	delay, err := time.ParseDuration(r.Header.Get(delayHeader))
-	return Caller{Token: err == nil, DeletionDelay: delay}
+	return Caller{Token: err == nil, DeletionDelay: delay, Name: r.Header.Get(tokenHeader)}
 }
 
 // requireUndelayed refuses the routes with which a token could get around the deletion delay.

@@ -8,7 +8,7 @@ import (
 // guardWatcher is a Router that announces what tokens do under a deletion delay.
 type guardWatcher interface {
 	// WatchGuards runs call, which performs the route with those arguments and that body. It may
-	// replace a volume's name in args by its UUID first.
+	// replace names in args by UUIDs first.
 	WatchGuards(ctx context.Context, route string, args []string, body any, call func() error) error
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 )
 
@@ -116,12 +117,23 @@ type Problem struct {
 	Bucket   string   `json:"bucket,omitempty"`  // URL
 	Schedule string   `json:"schedule,omitempty"`
 
+	// Trashed has those of Volumes that are in the trash, unless the problem is acknowledged by volume.
+	Trashed []string `json:"trashed,omitempty"`
+
 	LastLoss time.Time `json:"last_loss,omitzero"` // of writes_lost; for guard_lifted, the time of its newest entry
 
 	Action    string `json:"action,omitempty"` // ActionAcknowledge or ActionDismiss
 	Dismissed bool   `json:"dismissed,omitempty"`
 	// SilencedUntil is the end of the last Silence that covers the problem.
 	SilencedUntil time.Time `json:"silenced_until,omitzero"`
+}
+
+// LiveVolumes returns Volumes without Trashed.
+func (p Problem) LiveVolumes() []string {
+	return slices.DeleteFunc(slices.Clone(p.Volumes), func(name string) bool {
+		_, trashed := slices.BinarySearch(p.Trashed, name)
+		return trashed
+	})
 }
 
 // Advice returns the next step and its command as one text.

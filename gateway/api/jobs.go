@@ -34,7 +34,8 @@ type Job struct {
 	Node       string   `json:"node"`    // ID
 	Volume     string   `json:"volume,omitempty"`
 	VolumeUUID string   `json:"volume_uuid,omitempty"`
-	Bucket     string   `json:"bucket,omitempty"` // URL
+	Trashed    bool     `json:"trashed,omitempty"` // that volume is in the trash
+	Bucket     string   `json:"bucket,omitempty"`  // URL
 	Mirror     string   `json:"mirror,omitempty"`
 	Schedule   string   `json:"schedule,omitempty"`
 	State      JobState `json:"state"`

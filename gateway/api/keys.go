@@ -52,8 +52,9 @@ type NodeKeys struct {
 // VolumeKey names the master key that an encrypted volume needs.
 type VolumeKey struct {
 	UUID      string `json:"uuid"`
-	Name      string `json:"name"`       // empty if it is only in the bucket: deleted, or another site's
-	MasterKey string `json:"master_key"` // empty if the bucket has no readable wrapped key
+	Name      string `json:"name"`              // empty if it is only in the bucket: deleted, or another site's
+	MasterKey string `json:"master_key"`        // empty if the bucket has no readable wrapped key
+	Trashed   bool   `json:"trashed,omitempty"` // see Volume.Trash
 }
 
 // Keys implements KeyService.

@@ -50,6 +50,8 @@ type Mirror struct {
 	State              string    `json:"state"`
 	Volumes            int       `json:"volumes"`
 	VolumesCurrent     int       `json:"volumes_current"`
+	Trashed            int       `json:"trashed,omitempty"`         // how many of Volumes are in the trash
+	TrashedCurrent     int       `json:"trashed_current,omitempty"` // and of VolumesCurrent
 	LagSeconds         float64   `json:"lag_seconds"`
 	Error              string    `json:"error,omitempty"`
 	SSE                string    `json:"sse,omitempty"`

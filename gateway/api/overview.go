@@ -59,6 +59,7 @@ type Overview struct {
 	RefusedLogins []RefusedLogin `json:"refused_logins"` // oldest first
 	Silences      []Silence      `json:"silences,omitempty"`
 	Reach         []BucketReach  `json:"reach,omitempty"` // as in Health
+	Trash         *TrashSummary  `json:"trash,omitempty"` // States is by this node's view; Volumes includes the entries
 }
 
 // NodeOverview is one node of an Overview.

@@ -129,7 +129,7 @@ func (o *Options) serve(e *endpoint, w http.ResponseWriter, r *http.Request, p P
 	}
 	c, err := e.parse(w, r)
 	c.principal, c.authorized = p, func() bool { return only(o.authorize(r, e)) == nil }
-	c.ctx = context.WithValue(context.WithValue(c.ctx, principalKey{}, p), callerKey{}, o.callerOf(r))
+	c.ctx = context.WithValue(context.WithValue(c.ctx, principalKey{}, p), callerKey{}, o.callerOf(r, p))
 	accessEnded := func() bool { return false }
 	if err == nil && e.transfers() {
 		start := o.entry(e, c, nil)

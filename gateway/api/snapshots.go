@@ -65,6 +65,8 @@ type Snapshot struct {
 	Retain bool `json:"retain,omitempty"`
 	// FreesBytes is what deleting only this snapshot would free in the bucket. Nil: not measured yet.
 	FreesBytes *int64 `json:"frees_bytes,omitempty"`
+	// Trashed means that the snapshot is deleted, and that all its clones are in the trash.
+	Trashed bool `json:"trashed,omitempty"`
 }
 
 // VolumeSnapshots summarizes the snapshots of a volume.
@@ -76,6 +78,8 @@ type VolumeSnapshots struct {
 	LatestTime *time.Time `json:"latest_time,omitempty"`
 	// NearLimit says which limit of snapshots, clones or ancestors the volume has nearly reached.
 	NearLimit string `json:"near_limit,omitempty"`
+	// TrashedClones is how many of Clones are in the trash.
+	TrashedClones int `json:"trashed_clones,omitempty"`
 }
 
 // Origin is the snapshot with which a clone shares data.

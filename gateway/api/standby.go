@@ -85,6 +85,8 @@ type Standby struct {
 	Volumes          []StandbyVolume `json:"volumes"`
 	// TotalVolumes also counts the volumes of nodes that do not answer, which Volumes lacks.
 	TotalVolumes int `json:"total_volumes"`
+	// TrashedVolumes is how many of TotalVolumes are in the trash.
+	TrashedVolumes int `json:"trashed_volumes,omitempty"`
 }
 
 // StandbyHealth is what is wrong with publishing or following.
@@ -103,11 +105,12 @@ type StandbyHealth struct {
 
 // StandbyVolume is a followed volume.
 type StandbyVolume struct {
-	UUID  string `json:"uuid"`
-	Name  string `json:"name"`
-	Node  string `json:"node"`  // that follows it
-	State string `json:"state"` // current, warming, catching_up or failing
-	Error string `json:"error,omitempty"`
+	UUID    string `json:"uuid"`
+	Name    string `json:"name"`
+	Node    string `json:"node"`  // that follows it
+	State   string `json:"state"` // current, warming, catching_up or failing
+	Error   string `json:"error,omitempty"`
+	Trashed bool   `json:"trashed,omitempty"` // see Volume.Trash
 	// LSN and LastWrite are of the newest write in the standby's map. A promotion also reads what
 	// the bucket holds beyond it.
 	LSN       uint64     `json:"lsn"`
@@ -141,6 +144,7 @@ type PromotedVolume struct {
 	Name      string     `json:"name"`
 	LastWrite *time.Time `json:"last_write"` // null if it has none, or an earlier attempt took it over
 	Error     string     `json:"error,omitempty"`
+	Trashed   bool       `json:"trashed,omitempty"` // see Volume.Trash
 }
 
 // StandbyStep asks a node for one step on one volume.

@@ -105,6 +105,8 @@ type Status struct {
 	StandbyRole string `json:"standby_role,omitempty"`
 	// MirrorHealth lists the mirrors that have a problem which belongs to no volume.
 	MirrorHealth []MirrorHealth `json:"mirror_health,omitempty"`
+	// Trash is nil if it is empty. VolumeStates includes its entries.
+	Trash *TrashSummary `json:"trash,omitempty"`
 }
 
 // Forecast says how a backlog goes on, if writers go on as they did over the last minutes. A number is null if it cannot be

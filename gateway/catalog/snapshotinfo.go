@@ -20,6 +20,21 @@ type SnapshotInfo struct {
 	Retain bool              `json:"retain,omitempty"` // the snapshot prevents the volume's purge
 	// Guarded means that a caller without a scope has retained it. It needs format level 6.
 	Guarded bool `json:"guarded,omitempty"`
+	// TakenBy names the token that took it, and may delete it unannounced. It needs format level 8.
+	TakenBy string `json:"taken_by,omitempty"`
+}
+
+// Marked reports whether the snapshot has labels or is retained.
+func (x *SnapshotInfo) Marked() bool { return x.Retain || len(x.Labels) > 0 }
+
+// CountMarkedSnapshots returns how many snapshots count toward MaxSnapshotInfos.
+func (s *State) CountMarkedSnapshots() (n int) {
+	for i := range s.SnapshotInfos {
+		if s.SnapshotInfos[i].Marked() {
+			n++
+		}
+	}
+	return n
 }
 
 func (s *State) searchSnapshotInfo(id uuid.UUID) (int, bool) {
@@ -47,7 +62,7 @@ func (s *State) SetSnapshotInfo(info SnapshotInfo) {
 	if info.Retain {
 		retained++
 	}
-	if info.Retain || len(info.Labels) > 0 {
+	if info.Marked() || info.TakenBy != "" {
 		s.SnapshotInfos = slices.Insert(s.SnapshotInfos, i, info)
 	}
 	if v := s.VolumeByID(info.Volume); v != nil {
@@ -73,7 +88,7 @@ func (s *State) importSnapshotInfos(from *State) {
 var snapshotInfoList = settingList[SnapshotInfo, uuid.UUID]{
 	prefix: "snapshot-info/", key: func(x *SnapshotInfo) uuid.UUID { return x.ID },
 	equal: func(a, b *SnapshotInfo) bool {
-		return a.ID == b.ID && a.Volume == b.Volume && a.Retain == b.Retain && a.Guarded == b.Guarded && maps.Equal(a.Labels, b.Labels)
+		return a.ID == b.ID && a.Volume == b.Volume && a.Retain == b.Retain && a.Guarded == b.Guarded && a.TakenBy == b.TakenBy && maps.Equal(a.Labels, b.Labels)
 	},
 	resolve: func(s *meta.State, x *SnapshotInfo) bool { return s.Volume(x.Volume) != nil },
 }

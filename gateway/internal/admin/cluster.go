@@ -72,6 +72,10 @@ func (a *Service) members() api.Cluster {
 		out.JoinPending = a.opt.Member.Raft.JoinPending()
 	}
 	owned := s.Owned()
+	trash := slices.DeleteFunc(slices.Clone(s.Configurations), func(c *meta.Configuration) bool {
+		v := s.Volume(c.Volume)
+		return v == nil || v.Trash.Name == ""
+	})
 	for _, x := range a.opt.Member.Raft.Roster() {
 		node := api.ClusterNode{
 			ID: x.ID.String(), Address: x.Address, Zone: x.Zone, State: string(x.State), Self: x.ID == a.opt.Member.Raft.ID(), Leader: x.Leader, Voter: x.Voter,
@@ -80,6 +84,14 @@ func (a *Service) members() api.Cluster {
 		for _, c := range s.Configurations {
 			if slices.Contains(c.Replicas, x.ID) {
 				node.Copies++
+			}
+		}
+		for _, c := range trash {
+			if c.Owner == x.ID {
+				node.OwnsTrash++
+			}
+			if slices.Contains(c.Replicas, x.ID) {
+				node.CopiesTrash++
 			}
 		}
 		if x.Lease != nil {
@@ -315,6 +327,8 @@ func (a *Service) nodes(context.Context) []api.ClusterNode {
 	self := api.ClusterNode{ID: state.Node.String(), Self: true, State: "joining", Portals: a.opt.Frontend.Addresses()}
 	if !c.Member {
 		self.State, self.Alive, self.Owns, self.Copies = "up", true, len(state.Volumes), len(state.Volumes)
+		_, self.OwnsTrash = state.CountVolumes()
+		self.CopiesTrash = self.OwnsTrash
 	}
 	a.opt.Health.Describe(&self, !c.Member)
 	return append(c.Nodes, self)

@@ -94,7 +94,10 @@ func Estimate(in Input) Result {
 	e.addStorage()
 	e.addRetention()
 	e.sumBuckets()
-	out := api.Cost{Prices: e.prices(in.Home), Volumes: e.volumeCosts(), Unreachable: []api.UnreachableNode{}, Notes: e.notes(in.State.Volumes)}
+	// The trash always has new entries, so notes on them would never end.
+	live := slices.DeleteFunc(slices.Clone(in.State.Volumes), func(v catalog.Volume) bool { return v.Trashed() })
+	out := api.Cost{Prices: e.prices(in.Home), Volumes: e.volumeCosts(), Unreachable: []api.UnreachableNode{}, Notes: e.notes(live)}
+	out.Trash = sumTrash(out.Volumes)
 	metered := e.totals(&out)
 	out.Jobs = e.jobCosts(e.byJob)
 	for i := range out.Jobs {
@@ -106,8 +109,8 @@ func Estimate(in Input) Result {
 	e.divideRest(&out)
 	out.ReadCache = e.sizing(out.Total)
 	var observed []float64
-	for _, u := range e.used {
-		if u.storage != nil {
+	for _, v := range live {
+		if u := e.used[v.ID.String()]; u.storage != nil {
 			observed = append(observed, u.seconds)
 		}
 	}
@@ -181,6 +184,9 @@ func (e *estimator) volumeCosts() []api.VolumeCost {
 			Unmeasured: !e.measured[id], Unobserved: u.seconds < minSeconds, ObservedSeconds: u.seconds, Notes: e.notes([]catalog.Volume{v}),
 			Advice: adviser{e.Config, e.Clustered, e.billed(v.Bucket), v, scheduled[v.ID], *u}.advice(f.Total),
 		}
+		if x.Trashed = v.Trashed(); x.Trashed {
+			x.Advice = []api.CostAdvice{}
+		}
 		for _, m := range e.mirrorsOf(v.Bucket) {
 			x.Mirrors = append(x.Mirrors, e.mirrorCost(&m, e.byVolume[volumeKey{m.URL, id}]))
 		}
@@ -190,6 +196,22 @@ func (e *estimator) volumeCosts() []api.VolumeCost {
 		return cmp.Or(cmp.Compare(y.Total, x.Total), cmp.Compare(x.Name, y.Name))
 	})
 	return out
+}
+
+// sumTrash returns nil if the trash is empty.
+func sumTrash(volumes []api.VolumeCost) *api.TrashCost {
+	var t api.TrashCost
+	for _, v := range volumes {
+		if v.Trashed {
+			t.Entries++
+			t.CostAmounts, t.StoredBytes, t.EgressBytes = t.Plus(v.CostAmounts), t.StoredBytes+v.StoredBytes, t.EgressBytes+v.EgressBytes
+			t.PutRequests, t.GetRequests = t.PutRequests+v.PutRequests, t.GetRequests+v.GetRequests
+		}
+	}
+	if t.Entries == 0 {
+		return nil
+	}
+	return &t
 }
 
 func (e *estimator) mirrorCost(m *catalog.Mirror, q quantities) api.MirrorCost {

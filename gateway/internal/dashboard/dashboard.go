@@ -38,7 +38,7 @@ const (
 		"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 )
 
-var linkPrincipal = api.Principal{Name: "@login-link", Role: api.RoleAdmin}
+var linkPrincipal = api.Principal{Name: api.LoginLinkCaller, Role: api.RoleAdmin}
 
 // Options configure a Server.
 type Options struct {

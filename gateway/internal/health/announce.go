@@ -107,6 +107,10 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 			continue
 		}
 		p.Hosts = p.Hosts[:min(len(p.Hosts), maxNamed)]
+		live := p.LiveVolumes()
+		if len(live) > 0 { // otherwise undecided needs the entries of the trash
+			p.Volumes = live
+		}
 		r, named := records[p.ID], p.Volumes[:min(len(p.Volumes), maxNamed)]
 		if r != nil && r.Closed == nil && revision(&r.Problem) == revision(&p) {
 			// undecided needs to know where a problem has spread. That sends no message.
@@ -122,8 +126,8 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 			records[p.ID] = r
 		}
 		// A detail quotes other programs, so it may hold anything.
-		r.Volumes, r.Closed = len(p.Volumes), nil
-		p.Detail, p.Volumes = "", named
+		r.Volumes, r.Closed = len(live), nil
+		p.Detail, p.Volumes, p.Trashed = "", named, nil
 		p.SilencedUntil = time.Time{}
 		r.Problem = p
 	}

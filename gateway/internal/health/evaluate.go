@@ -116,9 +116,15 @@ func Evaluate(in Input) []api.Problem {
 		f.Summary, f.Detail = "The webhook is not receiving messages, so problems go unannounced.", in.WebhookError
 		f.Next, f.Command = "Check the receiver, webhook.url and webhook.token_file. Messages are kept and retried.", "isergate webhook test"
 	}
+	trashed := map[string]bool{}
+	for i := range in.Volumes {
+		if v := &in.Volumes[i]; v.Trash != nil {
+			trashed[v.Name] = true
+		}
+	}
 	problems := make([]api.Problem, 0, len(e.found))
 	for _, f := range e.found {
-		problems = append(problems, f.finish())
+		problems = append(problems, f.finish(trashed))
 	}
 	sortProblems(problems)
 	return problems
@@ -201,14 +207,25 @@ func (f *finding) began(at *time.Time) *finding {
 	return f
 }
 
-func (f *finding) finish() api.Problem {
+// finish only counts the entries of the trash, unless the operator has to acknowledge each.
+func (f *finding) finish(trashed map[string]bool) api.Problem {
 	slices.Sort(f.Volumes)
 	f.Volumes = slices.Compact(f.Volumes)
+	for _, name := range f.Volumes {
+		if trashed[name] && f.Action != api.ActionAcknowledge {
+			f.Trashed = append(f.Trashed, name)
+		}
+	}
+	named := f.LiveVolumes()
+	phrase := api.AndTrash(units.Names("volume", named), len(f.Trashed))
+	if len(named) == 0 && len(f.Trashed) > 0 {
+		named, phrase = f.Trashed, api.TrashEntries(len(f.Trashed))+" in the trash"
+	}
 	if f.summarize != nil {
-		f.Summary = f.summarize(units.Names("volume", f.Volumes))
+		f.Summary = f.summarize(phrase)
 	}
 	if f.takesVolume {
-		f.Command += " " + f.Volumes[0]
+		f.Command += " " + named[0]
 	}
 	return f.Problem
 }
@@ -396,6 +413,9 @@ func (e *evaluation) records(v *api.Volume) {
 		if lost.Last.After(f.LastLoss) {
 			f.LastLoss = lost.Last
 		}
+	}
+	if v.Trash != nil { // it takes no writes, and each new entry would reopen a dismissed notice
+		return
 	}
 	if ack, _ := levels(v); e.Overview.Member && ack < cache.Quorum {
 		e.add(api.ProblemWeakPolicy, "", v.Name, "", advice{

@@ -244,3 +244,30 @@ func TestCompactEvents(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestProblemsOnlyCountTheTrash(t *testing.T) {
+	in := healthy()
+	for i := range in.Volumes[1:] {
+		v := &in.Volumes[i+1]
+		v.Trash, v.Policy.Ack = new(api.Trash), "local"
+	}
+	if p := Evaluate(in); len(p) != 0 {
+		t.Errorf("the policies of the trash are a problem: %+v", p)
+	}
+	for _, c := range []struct {
+		damaged          int
+		summary, command string
+	}{{7, "Objects of 1 entry in the trash are", "verify v7"}, {0, "Objects of volume v0 (and 1 entry in the trash) are", "verify v0"}} {
+		in.Overview.Volumes[c.damaged].BucketDamage = "missing"
+		if p := Evaluate(in); len(p) != 1 || !strings.HasPrefix(p[0].Summary, c.summary) || !strings.HasSuffix(p[0].Command, c.command) {
+			t.Errorf("want %q: %+v", c.summary, p)
+		}
+	}
+	m := newMonitor(t, t.TempDir(), "")
+	a, records, now := m.announcer(m.opt.Ledger.shared, openPrefix), map[string]*openRecord{}, time.Now()
+	a.track(now, records, Evaluate(in))
+	a.track(now.Add(hold), records, Evaluate(in))
+	if r := records[string(api.ProblemBucketDamaged)]; r.Volumes != 1 || !slices.Equal(r.Problem.Volumes, []string{"v0"}) || r.Problem.Trashed != nil {
+		t.Errorf("the webhook gets %+v", r)
+	}
+}

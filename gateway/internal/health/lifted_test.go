@@ -18,7 +18,7 @@ func liftedProblems(l *Ledger) (all []api.Problem) {
 	e := evaluation{Input: Input{lifted: l.lifted()}, found: map[string]*finding{}}
 	e.liftedGuards()
 	for _, f := range e.found {
-		all = append(all, f.finish())
+		all = append(all, f.finish(nil))
 	}
 	return all
 }

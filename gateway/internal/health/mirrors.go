@@ -84,7 +84,7 @@ func (e *evaluation) leftOut(summaries map[string]*api.VolumeSummary) {
 	}
 	for i := 0; i < len(e.Volumes) && len(mirrored) > 0; i++ {
 		v := &e.Volumes[i]
-		if s := summaries[v.UUID]; s != nil && !s.Stale && s.State == "available" && !mirrored[v.Bucket] {
+		if s := summaries[v.UUID]; s != nil && !s.Stale && !s.Trashed && s.State == "available" && !mirrored[v.Bucket] {
 			e.add(api.ProblemWeakPolicy, "unmirrored", v.Name, "", advice{
 				"No mirror copies the bucket of %s, although this site has mirrors.",
 				"Add a mirror of that bucket, move its volumes to a mirrored one, or dismiss this notice.", "mirror add NAME URL --from BUCKET",

@@ -60,7 +60,8 @@ func (r *replica) apply(s *meta.State, state *catalog.State) {
 	if g := r.gate.Load(); g != nil {
 		g.release(c.Epoch)
 	}
-	if r.owner != uuid.Nil && r.owner != c.Owner && c.Owner == r.m.Raft.ID() {
+	takenOver := r.owner != uuid.Nil && r.owner != c.Owner && c.Owner == r.m.Raft.ID()
+	if takenOver && !v.Entry().Trashed() { // a large trash would crowd out the other events
 		severity, from := takenFrom(s, r.owner)
 		r.m.opt.Events.Emit(severity, "volume_taken_over", v.ID, fmt.Sprintf("this node took over volume %s from node %s", v.Name(), from))
 	}

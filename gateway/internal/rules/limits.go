@@ -60,7 +60,7 @@ func SiteLimits(s *catalog.State) []Limit {
 		{"targets", targets, catalog.TargetLimit, "delete targets, or map several volumes at one"},
 		{"tokens", len(s.Tokens), catalog.MaxTokens, "revoke tokens that you no longer need"},
 		{"schedules", len(s.Schedules), catalog.MaxSchedules, "delete schedules that you no longer need"},
-		{"labelled or retained snapshots", len(s.SnapshotInfos), catalog.MaxSnapshotInfos, "delete such snapshots, or purge the deleted volumes that have them"},
+		{"labelled or retained snapshots", s.CountMarkedSnapshots(), catalog.MaxSnapshotInfos, "delete such snapshots, or purge the deleted volumes that have them"},
 	}
 }
 

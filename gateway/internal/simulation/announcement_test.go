@@ -82,3 +82,23 @@ func (t *theft) checkAnnounced(before map[string]string) {
 	}
 	t.counts["check: a theft is announced"]++
 }
+
+// rotate does what a backup job does, which must not be announced. It then asks for the existing
+// snapshots again, which must not make them the thief's own.
+func (t *theft) rotate() {
+	for _, d := range t.disks {
+		snapshots := "/v1/volumes/" + d.Volume.UUID + "/snapshots"
+		if d.Snapshot.UUID != "" {
+			t.call(http.MethodPost, snapshots+"?idempotent=true", api.CreateSnapshot{Name: d.Snapshot.Name})
+		} else if name := t.newName("backup"); t.call(http.MethodPost, snapshots, api.CreateSnapshot{Name: name}) && t.call(http.MethodDelete, snapshots+"/"+name, nil) {
+			t.counts["snapshots rotated by a token"]++
+		}
+	}
+	t.must("listing the problems", func(ctx context.Context, c *api.Client) error {
+		p, err := LiftedProblem(ctx, c)
+		if p.ID != "" {
+			t.failf("a rotation is announced: %s", p.Summary)
+		}
+		return err
+	})
+}

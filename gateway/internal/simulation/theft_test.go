@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -58,6 +59,7 @@ func (s *simulation) stealToken() bool {
 		return true
 	}
 	guards := t.standingGuards()
+	t.rotate()
 	t.hush()
 	t.provoke()
 	for i := range theftCalls {
@@ -247,7 +249,9 @@ func (t *theft) strike() {
 	}
 	if t.call(route.Method, pathParameter.ReplaceAllString(path, "none"), body) && bodies[route.ID] != nil {
 		t.counts["the thief: "+route.ID]++
-		t.struck = append(t.struck, route.ID)
+		if routine := route.ID == "deleteSnapshot" && d.Snapshot.Schedule == importpass.WholeSchedule; !routine {
+			t.struck = append(t.struck, route.ID)
+		}
 	}
 }
 

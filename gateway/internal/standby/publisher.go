@@ -328,7 +328,7 @@ func (p *Publisher) writeConfig(ctx context.Context, b objectstore.Bucket, l lis
 
 // Config returns what is published of a catalogue in a bucket.
 func (p *Publisher) Config(state *catalog.State, d Destination) *Config {
-	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home), Whole: state.RequireLevel5("a whole site") == nil}
+	c := &Config{Mirrors: MirrorsOf(state.Mirrors, d.Home), Whole: state.RequireLevel5("a whole site") == nil, TakenBy: takersOf(state)}
 	if p.DeletionDelay != nil {
 		c.DeletionDelay = p.DeletionDelay()
 	}

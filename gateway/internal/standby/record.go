@@ -84,7 +84,7 @@ func (s Identity) has(node uuid.UUID) bool {
 }
 
 func (r *Record) String() string {
-	return fmt.Sprintf("site %.8s (%s, %s, last changed %s)", r.Site, units.Names("node", r.Names()), units.Count(len(r.Volumes), "volume"), r.Time.Format("2006-01-02 15:04 MST"))
+	return fmt.Sprintf("site %.8s (%s, %s, last changed %s)", r.Site, units.Names("node", r.Names()), units.Count(r.exportedHere(), "volume"), r.Time.Format("2006-01-02 15:04 MST"))
 }
 
 // AsSite returns the record as a promotion reads a configuration.

@@ -75,6 +75,39 @@ type Config struct {
 	LUNHistories []*catalog.LUNHistory `json:"lun_histories,omitempty"`
 	Tokens       int                   `json:"tokens,omitempty"` // the number of API tokens
 	Private      *Private              `json:"private,omitempty"`
+
+	// TakenBy has catalog.SnapshotInfo.TakenBy by volume and snapshot, from format level 8.
+	TakenBy map[uuid.UUID]map[uuid.UUID]string `json:"taken_by,omitempty"`
+}
+
+func takersOf(state *catalog.State) (all map[uuid.UUID]map[uuid.UUID]string) {
+	for _, x := range state.SnapshotInfos {
+		if x.TakenBy == "" {
+			continue
+		}
+		if all == nil {
+			all = map[uuid.UUID]map[uuid.UUID]string{}
+		}
+		if all[x.Volume] == nil {
+			all[x.Volume] = map[uuid.UUID]string{}
+		}
+		all[x.Volume][x.ID] = x.TakenBy
+	}
+	return all
+}
+
+// withTakers adds their tokens to the records of a volume's snapshots.
+func (c *Config) withTakers(volume uuid.UUID, infos []catalog.SnapshotInfo) []catalog.SnapshotInfo {
+	var records catalog.State
+	for _, info := range infos {
+		records.SetSnapshotInfo(info)
+	}
+	for id, token := range c.TakenBy[volume] {
+		info := records.SnapshotInfo(id)
+		info.ID, info.Volume, info.TakenBy = id, volume, token
+		records.SetSnapshotInfo(info)
+	}
+	return records.SnapshotInfos
 }
 
 // Private is written and read only with a master key. Otherwise anyone with access to the bucket could
@@ -111,7 +144,7 @@ func (c *Config) Inheritances(planned bool) []Volume {
 	all := slices.Clone(c.Volumes)
 	for i := range all {
 		v, id := &all[i], all[i].ID.String()
-		v.Protected, v.Snapshots, v.Planned = v.Protected || protected[id], snapshots[id], planned && c.Whole
+		v.Protected, v.Snapshots, v.Planned = v.Protected || protected[id], c.withTakers(v.ID, snapshots[id]), planned && c.Whole
 	}
 	return all
 }
@@ -133,6 +166,15 @@ type Volume struct {
 	Snapshots []catalog.SnapshotInfo `json:"snapshots,omitempty"`
 	Planned   bool                   `json:"planned,omitempty"`
 	Reload    bool                   `json:"reload,omitempty"` // the followed map may be ahead of the bucket
+}
+
+// Trashed reports whether the volume is in the trash.
+func (v Volume) Trashed() bool { return v.Trash.Name != "" }
+
+// DescribeVolumes returns a phrase such as "2 volumes (and 1 entry in the trash)".
+func (c *Config) DescribeVolumes() string {
+	live := c.exportedHere()
+	return api.AndTrash(units.Count(live, "volume"), len(c.Volumes)-live)
 }
 
 // feed is one node's report on the volumes that it owns.
@@ -360,9 +402,9 @@ func (s *Site) lacksSecrets() string {
 	return ""
 }
 
-func (s *Site) exportedHere() (n int) {
-	for _, v := range s.Volumes {
-		if v.Trash.Name == "" {
+func (c *Config) exportedHere() (n int) {
+	for _, v := range c.Volumes {
+		if !v.Trashed() {
 			n++
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/google/uuid"
+
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/units"
@@ -33,8 +35,15 @@ func (f *Follower) Status() api.Standby {
 	out.MirrorOf, out.Unfenced, out.HandedOver, out.Targets = s.site.MirrorOf, s.site.Unfenced(), s.site.HandedOver, len(s.site.Export.Targets)
 	out.ReportAgeSeconds, out.TotalVolumes = age(s.reported), len(s.site.Volumes)
 	out.Warnings = append(append(out.Warnings, s.site.Warnings()...), s.site.Overlaps(&state)...)
+	trashed := map[uuid.UUID]bool{}
+	for _, v := range s.site.Volumes {
+		trashed[v.ID] = v.Trashed()
+	}
+	out.TrashedVolumes = out.TotalVolumes - s.site.exportedHere()
 	for _, v := range s.volumes {
-		out.Volumes = append(out.Volumes, v.describe(state.Node.String()))
+		x := v.describe(state.Node.String())
+		x.Trashed = trashed[v.id]
+		out.Volumes = append(out.Volumes, x)
 	}
 	return out
 }

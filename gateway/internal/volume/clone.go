@@ -54,7 +54,9 @@ func (v *Volume) Clone(ctx context.Context, from cache.Snapshot, entry catalog.V
 	}
 	reached("clone: listed")
 	_ = os.Remove(s.cloneIntent(entry.ID)) // otherwise the next start does
-	s.opt.Events.Emit("info", "volume_cloned", entry.ID, fmt.Sprintf("volume %s was cloned from %s@%s", entry.Name, v.Name(), from.Name))
+	if !entry.Trashed() {                  // keepCopy has its own event
+		s.opt.Events.Emit("info", "volume_cloned", entry.ID, fmt.Sprintf("volume %s was cloned from %s@%s", entry.Name, v.Name(), from.Name))
+	}
 	s.Reconcile()
 	v.flattenIfDeep() // it is a parent now
 	return nil

@@ -49,7 +49,7 @@ func (v *Volume) keepCopy(ctx context.Context, what string, size int64, clone fu
 		return fmt.Errorf("cannot keep the copy that deletion_delay requires: %w", err)
 	}
 	reached("delay: copy kept")
-	v.set.opt.Events.Emit("info", "volume_trashed", entry.ID,
+	v.set.opt.Events.Emit("info", "volume_trashed", v.ID,
 		fmt.Sprintf("%s of volume %s can be undeleted as volume %s for %s", what, of.GivenName(), name, units.FormatDuration(delay)))
 	return nil
 }

@@ -212,7 +212,11 @@ func (v *Volume) attemptDeletion(d *deletion) (abort bool, err error) {
 	}
 	outcome += record()
 	reached("delete: unlisted")
-	v.set.opt.Events.Emit(severity, "volume_deleted", v.ID, fmt.Sprintf("volume %s was deleted, %s", v.Name(), outcome))
+	text := fmt.Sprintf("volume %s was deleted, %s", v.Name(), outcome)
+	if entry := v.Entry(); entry.Trashed() {
+		text = fmt.Sprintf("%s was deleted from the trash, %s", entry.GivenName(), outcome)
+	}
+	v.set.opt.Events.Emit(severity, "volume_deleted", v.ID, text)
 	v.set.Reconcile()
 	return false, nil
 }

@@ -65,12 +65,15 @@ func (in Inherited) apply(site *catalog.State, entry *catalog.Volume, restored *
 	}
 	var records catalog.State
 	for _, info := range in.Snapshots {
+		if rules.Require(site, rules.SnapshotTakers) != nil {
+			info.TakenBy = ""
+		}
 		records.SetSnapshotInfo(info)
 	}
 	if holds, retained := restored.Holds(); !in.Planned {
 		for _, id := range retained {
 			was := records.SnapshotInfo(id)
-			records.SetSnapshotInfo(catalog.SnapshotInfo{ID: id, Volume: entry.ID, Labels: was.Labels, Retain: true, Guarded: was.Guarded})
+			records.SetSnapshotInfo(catalog.SnapshotInfo{ID: id, Volume: entry.ID, Labels: was.Labels, Retain: true, Guarded: was.Guarded, TakenBy: was.TakenBy})
 		}
 		if name := holds.UndeletedAs; entry.Trashed() && name != "" && holds.Deleted.Equal(entry.Trash.Deleted) {
 			if entry.Trash = (catalog.Trash{}); site.Volume(name) == nil && catalog.CheckVolumeName(name) == nil {

@@ -2,6 +2,7 @@ package volume
 
 import (
 	"context"
+	"fmt"
 	"maps"
 
 	"github.com/google/uuid"
@@ -41,7 +42,7 @@ func (v *Volume) ChangeSnapshot(ctx context.Context, name string, r api.ChangeSn
 // also guards it against scoped tokens.
 func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.ChangeSnapshot, guard bool) error {
 	was := s.SnapshotInfo(snapshot)
-	info := catalog.SnapshotInfo{ID: snapshot, Volume: volume, Labels: map[string]string{}, Retain: was.Retain, Guarded: was.Guarded}
+	info := catalog.SnapshotInfo{ID: snapshot, Volume: volume, Labels: map[string]string{}, Retain: was.Retain, Guarded: was.Guarded, TakenBy: was.TakenBy}
 	maps.Copy(info.Labels, was.Labels)
 	for _, key := range r.Remove {
 		delete(info.Labels, key)
@@ -54,10 +55,40 @@ func ChangeSnapshotInfo(s *catalog.State, volume, snapshot uuid.UUID, r api.Chan
 	if err := catalog.CheckLabels(info.Labels); err != nil {
 		return api.Errorf(api.CodeInvalid, "%w", err)
 	}
-	if s.SetSnapshotInfo(info); len(s.SnapshotInfos) > catalog.MaxSnapshotInfos {
+	if s.SetSnapshotInfo(info); s.CountMarkedSnapshots() > catalog.MaxSnapshotInfos {
 		return api.Errorf(api.CodeConflict, "the limit of %d labelled or retained snapshots is reached: delete one", catalog.MaxSnapshotInfos).Because(api.ReasonLimitReached)
 	}
 	return nil
+}
+
+// noteTaker records which token has just taken a snapshot. Without the record, the snapshot's
+// deletion is announced, so a failure is safe. A scoped token's deletions are never announced, and a
+// login link acts for the node's administrator.
+func (v *Volume) noteTaker(ctx context.Context, s cache.Snapshot) {
+	token := api.CallerOf(ctx).Name
+	if token == "" || token == api.LoginLinkCaller || api.ScopeOf(ctx) != (api.Scope{}) || s.Schedule != "" {
+		return
+	}
+	if rules.Require(new(v.set.opt.Catalog.State()), rules.SnapshotTakers) != nil {
+		return
+	}
+	if _, err := v.set.Update(func(state *catalog.State) error {
+		if state.VolumeByID(v.ID) == nil {
+			return v.errDeleted()
+		}
+		if len(state.SnapshotInfos) >= catalog.MaxSnapshotInfos {
+			return fmt.Errorf("the catalogue already describes %d snapshots", len(state.SnapshotInfos))
+		}
+		info := state.SnapshotInfo(s.ID)
+		info.ID, info.Volume, info.TakenBy = s.ID, v.ID, token
+		state.SetSnapshotInfo(info)
+		return nil
+	}); err != nil {
+		v.set.opt.Logger.Warn("cannot record the token of a snapshot, so deletion_delay will announce its deletion", "volume", v.Name(), "snapshot", s.Name, "err", err)
+	}
+	if _, err := v.findSnapshot(s.ID.String()); err != nil { // it may have been deleted meanwhile
+		v.markUntidy()
+	}
 }
 
 // forgetSnapshot removes the record of a deleted snapshot.

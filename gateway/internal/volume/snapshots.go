@@ -126,6 +126,7 @@ func (v *Volume) CreateSnapshot(ctx context.Context, name string, o cache.Snapsh
 	}
 	if err == nil {
 		v.announceSnapshot(s, "snapshot_created", "created")
+		v.noteTaker(ctx, s)
 	}
 	return s, err
 }
@@ -178,9 +179,19 @@ func APISnapshots(state *catalog.State, of *catalog.Volume, all []cache.Snapshot
 		for _, id := range s.Clones {
 			out.Clones = append(out.Clones, cmp.Or(names[id], id.String()))
 		}
+		out.Trashed = s.Deleted && len(s.Clones) > 0 && trashedClones(state, s) == len(s.Clones)
 		list[i] = out
 	}
 	return list
+}
+
+func trashedClones(state *catalog.State, s cache.Snapshot) (n int) {
+	for _, id := range s.Clones {
+		if clone := state.VolumeByID(id); clone != nil && clone.Trashed() {
+			n++
+		}
+	}
+	return n
 }
 
 // APIOrigin is the API's view of a clone's parent.
@@ -208,6 +219,11 @@ func (v *Volume) describeSnapshots(state *catalog.State, out *api.Volume) {
 	out.History.Gaps = s.HistoryGaps
 	if out.Snapshots = (api.VolumeSnapshots{Count: s.Count, Clones: s.Clones, Damaged: s.Damaged, Latest: s.Latest}); s.Count > 0 {
 		out.Snapshots.LatestTime = utc(s.LatestTime)
+	}
+	if s.Clones > 0 {
+		for _, x := range engine.Snapshots() {
+			out.Snapshots.TrashedClones += trashedClones(state, x)
+		}
 	}
 	out.Snapshots.NearLimit = rules.NearLimit(s, engine.CloneDepth())
 }

@@ -175,6 +175,12 @@ func TestAPIOverTLS(t *testing.T) {
 	if r := execute(t, nil, binary, append(flags, "--token-file", in("token"))...); r.code != exitOK {
 		t.Errorf("with the token in a file: %+v", r)
 	}
+	if r := execute(t, []string{"ISERGATE_API_CA=" + in("cert")}, binary, "status", "--api", "https://"+address, "--token-file", in("token")); r.code != exitOK {
+		t.Errorf("with the authority in the environment: %+v", r)
+	}
+	if r := execute(t, []string{"ISERGATE_API_CA=" + in("none")}, binary, append(flags, "--token-file", in("token"))...); r.code != exitOK {
+		t.Errorf("with the authority in both: %+v", r)
+	}
 	if r := execute(t, []string{"ISERGATE_TOKEN=wrong"}, binary, flags...); r.code != exitFailed || !strings.Contains(r.stderr, "token") {
 		t.Errorf("with a wrong token: %+v", r)
 	}

@@ -1,12 +1,16 @@
 package guards
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
@@ -14,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin/base"
 	"github.com/isergate/isergate/gateway/internal/admin/snapshots"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/settings"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -41,6 +46,7 @@ var table = map[string]rule{
 	"changeMirror":    {check: changeMirror},
 	"removeMirror":    {check: removeMirror},
 	"changeNode":      {check: changeNode},
+	"createToken":     {check: createToken},
 }
 
 type lift struct {
@@ -82,8 +88,45 @@ func rollbackVolume(_ context.Context, r *request) {
 	r.postponed("volume", "rolled back volume %s", r.volume.GivenName())
 }
 
-func deleteSnapshot(_ context.Context, r *request) {
-	r.postponed("snapshot", "deleted snapshot %.64q of %s", r.args[1], r.volume.GivenName())
+// deleteSnapshot replaces the snapshot's name by its UUID, so that the request deletes the one judged here.
+func deleteSnapshot(ctx context.Context, r *request) {
+	var s api.Snapshot
+	s, r.err = fleet.Ask(ctx, r.node.Fleet, r.volume.ID, fleet.Repeatable, func(n fleet.Node, ctx context.Context, volume string) (api.Snapshot, error) {
+		return n.Snapshot(ctx, volume, r.args[1])
+	})
+	if r.err != nil {
+		return
+	}
+	r.args[1] = s.UUID
+	id, _ := uuid.Parse(s.UUID) // an invalid one has no record
+	if !isOwn(api.CallerOf(ctx).Name, s, r.state.SnapshotInfo(id)) {
+		r.postponed("snapshot", "deleted snapshot %.64q of %s", s.Name, r.volume.GivenName())
+	}
+}
+
+// isOwn reports whether deleting a snapshot is the caller's routine work.
+func isOwn(caller string, s api.Snapshot, info catalog.SnapshotInfo) bool {
+	switch {
+	case s.Retain || info.Retain:
+		return false
+	case s.Schedule != "": // any token could replace an import's snapshot with another pass
+		return s.Schedule == importpass.WholeSchedule
+	case strings.HasPrefix(s.Name, api.UndoSnapshotPrefix): // without it, a revert is a rollback
+		return false
+	}
+	return caller == cmp.Or(info.TakenBy, api.LoginLinkCaller)
+}
+
+// createToken announces a token that could delete unannounced what its creator cannot.
+func createToken(_ context.Context, r *request) {
+	in := r.body.(*api.CreateAccessToken)
+	switch {
+	case !in.Role.Includes(api.RoleSnapshotter):
+	case in.Scope != api.Scope{}:
+		r.atOnce("protection", "created the scoped token %.64q, whose deletions are not announced", in.Name)
+	case in.Name != "" && slices.ContainsFunc(r.state.SnapshotInfos, func(x catalog.SnapshotInfo) bool { return x.TakenBy == in.Name }):
+		r.atOnce("protection", "created the token %.64q, which inherits the snapshots of a former one", in.Name)
+	}
 }
 
 func changeSnapshot(_ context.Context, r *request) {

@@ -27,16 +27,16 @@ func (a *Service) Jobs(ctx context.Context) (api.Gathered[api.Job], error) {
 
 // NodeJobs implements api.JobService.
 func (a *Service) NodeJobs(context.Context) ([]api.Job, error) {
-	names := map[string]string{}
+	names, trashed := map[string]string{}, map[string]bool{}
 	for _, v := range a.opt.Catalog.State().Volumes {
-		names[v.ID.String()] = v.Name
+		names[v.ID.String()], trashed[v.ID.String()] = v.Name, v.Trashed()
 	}
 	all := []api.Job{}
 	for _, s := range a.opt.Jobs.All() {
 		of := s.Subject
 		all = append(all, api.Job{
 			Name: string(s.Name), Purpose: jobs.Kinds[s.Name].Purpose, Node: a.opt.Fleet.Self.String(), State: stateOf(s),
-			Volume: names[of.Volume], VolumeUUID: of.Volume, Bucket: of.Bucket, Mirror: of.Mirror, Schedule: of.Schedule,
+			Volume: names[of.Volume], VolumeUUID: of.Volume, Trashed: trashed[of.Volume], Bucket: of.Bucket, Mirror: of.Mirror, Schedule: of.Schedule,
 			PeriodSeconds: s.Period.Seconds(), RunningSince: s.Started.UTC(), NextRun: s.Next.UTC(),
 			LastSuccess: s.Succeeded.UTC(), FailingSince: s.Since.UTC(), Error: describeFailure(s.Err),
 		})

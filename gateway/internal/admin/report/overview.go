@@ -81,6 +81,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 		s.Labels = v.Labels
 		out.Volumes[i] = *s
 	}
+	out.Trash = api.SummarizeTrash(volumes)
 	a.chartSpace(&out)
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]

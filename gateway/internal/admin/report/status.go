@@ -101,7 +101,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 	}
 	out.EncryptsByDefault = a.opt.VolumeVerbs.EncryptsByDefault()
 	for i := range state.Volumes {
-		if state.Volumes[i].Encrypted {
+		if v := &state.Volumes[i]; v.Encrypted && !v.Trashed() {
 			out.EncryptedVolumes++
 		}
 	}
@@ -115,7 +115,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 	for _, s := range volumes {
 		out.VolumeStates[s.State]++
 		out.DirtyBytes += s.DirtyBytes
-		if !s.ContractMet && (!out.Member || s.Owner == out.Node) {
+		if own := !out.Member || s.Owner == out.Node; own && !s.ContractMet && s.Trash == nil {
 			out.ContractUnmet = append(out.ContractUnmet, s.Name)
 		}
 		if s.RecoveryPoint.MissedSince != nil && s.Policy.RecoveryPointSeconds > 0 {
@@ -137,6 +137,7 @@ func (a *Service) status(volumes []api.Volume) api.Status {
 			out.BucketUnreachable = append(out.BucketUnreachable, s.Name)
 		}
 	}
+	out.Trash = api.SummarizeTrash(volumes)
 	out.Forecast, out.Destage = worst(volumes), a.destageLimit()
 	events := a.opt.Events.All()
 	out.Events = a.apiEvents(events[max(0, len(events)-api.StatusEvents):], &state)

@@ -145,6 +145,9 @@ func exportCipher(passphrase, salt []byte) (cipher.AEAD, error) {
 
 func exportSnapshotInfos(s *catalog.State) (out []api.ExportedSnapshot) {
 	for _, info := range s.SnapshotInfos {
+		if !info.Marked() {
+			continue
+		}
 		out = append(out, api.ExportedSnapshot{UUID: info.ID.String(), VolumeUUID: info.Volume.String(), Labels: info.Labels, Retain: info.Retain, Guarded: info.Guarded})
 	}
 	return out

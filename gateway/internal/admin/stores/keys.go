@@ -90,7 +90,7 @@ func (a *Service) Keys(ctx context.Context) (api.Keys, error) {
 		}
 		for _, v := range state.Volumes {
 			if v.Encrypted && v.Bucket == use.URL {
-				out.Volumes = append(out.Volumes, api.VolumeKey{UUID: v.ID.String(), Name: v.Name, MasterKey: needs[v.ID]})
+				out.Volumes = append(out.Volumes, api.VolumeKey{UUID: v.ID.String(), Name: v.Name, MasterKey: needs[v.ID], Trashed: v.Trashed()})
 			}
 			delete(needs, v.ID) // also the copy that a repoint has left behind
 		}
@@ -120,7 +120,7 @@ func (a *Service) keysOfMirrors(ctx context.Context, state *catalog.State) []api
 		for id, key := range needs {
 			v := api.VolumeKey{UUID: id.String(), MasterKey: key}
 			if entry := state.VolumeByID(id); entry != nil && entry.Bucket == m.Source {
-				v.Name = entry.Name
+				v.Name, v.Trashed = entry.Name, entry.Trashed()
 			}
 			out[i].Volumes = append(out[i].Volumes, v)
 		}

@@ -107,6 +107,12 @@ func (a *Service) describeMirror(state *catalog.State, entry catalog.Mirror, vol
 		if out.Volumes++; there.State == api.MirrorCurrent {
 			out.VolumesCurrent++
 		}
+		if listed.Trashed() {
+			out.Trashed++
+			if there.State == api.MirrorCurrent {
+				out.TrashedCurrent++
+			}
+		}
 		if slices.Index(mirrorStates, there.State) > slices.Index(mirrorStates, out.State) {
 			if out.State = there.State; there.Error != "" {
 				out.Error = "volume " + v.Name + ": " + there.Error

@@ -206,7 +206,7 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	if len(passedOn) > 0 {
 		_ = a.opt.Ledger.Acknowledge(ctx, passedOn, nil) // otherwise they are reported again after the way back
 	}
-	a.opt.Events.Emit("warning", "standby_handed_over", uuid.Nil, fmt.Sprintf("the site has handed %s over in %s, and is a standby", units.Count(len(site.Volumes), "volume"), role.URL))
+	a.opt.Events.Emit("warning", "standby_handed_over", uuid.Nil, fmt.Sprintf("the site has handed %s over in %s, and is a standby", site.DescribeVolumes(), role.URL))
 	return nil
 }
 

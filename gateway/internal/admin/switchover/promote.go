@@ -166,7 +166,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		a.finishRebuild(ctx, role, &out)
 	} else {
 		a.opt.Events.Emit("warning", "standby_promoted", uuid.Nil, fmt.Sprintf("the site has taken over %s and %s from %s",
-			units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), url))
+			out.DescribeVolumes(), units.Count(out.Targets, "target"), url))
 	}
 	// The working sets are those in the bucket, and to compare them would wait for every volume's epoch.
 	out.Warnings = append(out.Warnings, publishWarnings(a.publisher.PublishRecords(ctx))...)

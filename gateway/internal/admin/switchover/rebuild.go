@@ -189,7 +189,7 @@ func (t *takeover) addUnrecorded(ctx context.Context, out *api.Promoted) error {
 // finishRebuild puts this site's record in the place of the former one.
 func (a *Service) finishRebuild(ctx context.Context, role catalog.Standby, out *api.Promoted) {
 	a.opt.Events.Emit("warning", "site_rebuilt", uuid.Nil, fmt.Sprintf("the site was rebuilt with %s and %s from %s",
-		units.Count(len(out.Volumes), "volume"), units.Count(out.Targets, "target"), role.URL))
+		out.DescribeVolumes(), units.Count(out.Targets, "target"), role.URL))
 	if err := a.recorder.Store(ctx, role.URL, role.Rebuild); err != nil {
 		out.Warnings = append(out.Warnings, "the bucket may not have this site's record yet, and the gateway keeps trying: "+err.Error())
 	}

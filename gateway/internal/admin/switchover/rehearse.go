@@ -54,7 +54,7 @@ func (a *Service) rehearsePromotion(ctx context.Context) (api.Promoted, error) {
 		if found.err != nil {
 			found.loss = found.err.Error()
 		}
-		if out.Volumes = append(out.Volumes, api.PromotedVolume{UUID: v.ID.String(), Name: v.Name, Error: found.loss}); found.loss != "" {
+		if out.Volumes = append(out.Volumes, api.PromotedVolume{UUID: v.ID.String(), Name: v.Name, Error: found.loss, Trashed: v.Trashed()}); found.loss != "" {
 			out.Failed++
 			out.Obstacles = append(out.Obstacles, fmt.Sprintf("volume %s: %s", v.Name, found.loss))
 		}

@@ -223,6 +223,7 @@ func (a *Service) Standby(ctx context.Context) (api.Standby, error) {
 			out.Warnings = append(out.Warnings, "node "+x.Node.Name+" does not answer, so its volumes are not listed, and would be promoted with an empty cache: "+x.Err.Error())
 		}
 		out.TotalVolumes = max(out.TotalVolumes, x.Value.TotalVolumes)
+		out.TrashedVolumes = max(out.TrashedVolumes, x.Value.TrashedVolumes)
 		out.StandbyHealth, out.Volumes = cmp.Or(out.StandbyHealth, x.Value.StandbyHealth), append(out.Volumes, x.Value.Volumes...)
 	}
 	slices.SortFunc(out.Volumes, func(x, y api.StandbyVolume) int { return cmp.Compare(x.Name, y.Name) })

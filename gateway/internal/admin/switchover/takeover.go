@@ -158,7 +158,7 @@ func (t *takeover) await(ctx context.Context, found []verdict, out *api.Promoted
 	})
 	out.Lossless = t.site.HandedOver
 	for i, v := range t.site.Volumes {
-		x, result := found[i], api.PromotedVolume{UUID: v.ID.String(), Name: v.Name}
+		x, result := found[i], api.PromotedVolume{UUID: v.ID.String(), Name: v.Name, Trashed: v.Trashed()}
 		out.Lossless = out.Lossless && v.HasReceipt() && x.loss == "" && x.err == nil && !x.Absent
 		out.Warnings = append(out.Warnings, x.Warnings...)
 		switch {

@@ -38,7 +38,7 @@ func TestLiftedGuardsAreAnnounced(t *testing.T) {
 			{s.Admin, "POST" + v + "/snapshots", api.CreateSnapshot{Name: "s", Retain: true}, ""},
 			{s.Admin, "POST" + v + "/rollback", api.RollbackVolume{Snapshot: "s"}, "admin rolled back volume v (deadline"},
 			{s.Admin, "PATCH" + v + "/snapshots/s", api.ChangeSnapshot{Retain: new(false)}, `admin released snapshot "s" of v`},
-			{s.Admin, "DELETE" + v + "/snapshots/s", nil, `admin deleted snapshot "s" of v (deadline`},
+			{s.Admin, "DELETE" + v + "/snapshots/s", nil, ""}, // its own
 			{s.Admin, "POST /v1/schedules", schedule(9), ""},
 			{s.Admin, "POST /v1/schedules", schedule(9), ""},
 			{s.Admin, "POST /v1/schedules", schedule(1), "admin changed schedule auto (deadline"},
