@@ -24,7 +24,7 @@ func (c *cli) cost() *cobra.Command {
 buckets hold now. Requests and egress are extrapolated from the last week of all nodes, or from as much of it as they
 have observed. One-time work, such as a verification, counts once. Set the prices with "isergate config set cost.KEY=VALUE".
 
-Without VOLUME, also estimate the hosts' cache misses and their price with a read cache of two and four times the size.`,
+Without VOLUME, also estimate the hosts' cache misses and their price with a larger read cache, and recommend a size.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if volume, _, isSnapshot := strings.Cut(strings.Join(args, ""), "@"); isSnapshot {
 				return api.Errorf(api.CodeNotFound, `there is no volume %q: a volume's cost includes its snapshots, so run "isergate cost %s"`, args[0], volume)

@@ -71,16 +71,17 @@ type CacheSizing struct {
 	RecommendedFactor float64 `json:"recommended_factor,omitempty"` // with too_small
 	ReadBytes         int64   `json:"read_bytes"`                   // of uploaded data, in ObservedSeconds
 	ObservedSeconds   float64 `json:"observed_seconds"`
-	// Sizes has the factors 1, 2 and 4. With the verdict unknown, it has at most the first.
+	// Sizes has the factors 1, 2 and 4, and then RecommendedFactor if that is larger.
+	// With the verdict unknown, it has at most the first.
 	Sizes []CacheSizeCost `json:"sizes"`
 	Notes []string        `json:"notes"` // limits of this estimate, in words
 }
 
 // The values of CacheSizing.Verdict.
 const (
-	CacheUnknown    = "unknown"    // too few reads were recorded
+	CacheUnknown    = "unknown"    // too few reads were recorded, or for too short a time
 	CacheSufficient = "sufficient" // misses are rare
-	CacheNoGain     = "no_gain"    // four times the size would miss almost as much
+	CacheNoGain     = "no_gain"    // four times the size would miss almost as much, and data is rarely read again
 	CacheTooSmall   = "too_small"
 )
 
@@ -199,6 +200,8 @@ type BucketTraffic struct {
 	// Storage is nil, and Snapshots zero, unless the node owns the volume.
 	Storage   *VolumeStorage `json:"storage,omitempty"`
 	Snapshots SnapshotCounts `json:"snapshots,omitzero"`
+	// DataBytes is the owner's estimate of the read cache that all of the volume's data would take.
+	DataBytes int64 `json:"data_bytes,omitempty"`
 }
 
 // SnapshotCounts divides a volume's snapshots by what keeps them.

@@ -40,6 +40,8 @@ type usage struct {
 	storage             *api.VolumeStorage // nil if no owner reported
 	snapshots           api.SnapshotCounts
 	seconds             float64 // that the owner observed
+	owner               string  // the node's name
+	dataBytes           int64   // that a read cache would hold
 }
 
 type adviser struct {

@@ -1,6 +1,7 @@
 package cost
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/google/uuid"
@@ -19,7 +20,7 @@ type line struct {
 
 // addOwners takes in what the nodes know of the volumes apart from their meters.
 func (e *estimator) addOwners() {
-	add := func(all []api.BucketTraffic) {
+	add := func(node string, all []api.BucketTraffic) {
 		for _, t := range all {
 			u := e.used[t.UUID]
 			if u == nil { // deleted meanwhile
@@ -27,16 +28,17 @@ func (e *estimator) addOwners() {
 			}
 			if t.Storage != nil {
 				u.storage, u.snapshots, u.seconds = t.Storage, t.Snapshots, t.Seconds
+				u.owner, u.dataBytes = node, cmp.Or(t.DataBytes, e.volumes[t.UUID].SizeBytes) // an older release reports none
 			}
 			if t.Seconds >= minSeconds {
 				u.writes += float64(t.Writes) * month.Seconds() / t.Seconds
 			}
 		}
 	}
-	add(e.Older)
+	add("", e.Older)
 	for _, r := range e.Readings {
 		if r.StaleSince.IsZero() {
-			add(r.Volumes)
+			add(r.Node, r.Volumes)
 		}
 	}
 }

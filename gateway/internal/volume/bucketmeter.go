@@ -44,7 +44,7 @@ func (v *Volume) BucketTraffic(state *catalog.State) api.BucketTraffic {
 		if t.Storage = new(v.Storage()); t.Storage.Measured.IsZero() {
 			t.Storage.StoredBytes = guessStored(engine)
 		}
-		t.Snapshots = v.countSnapshots(engine, state)
+		t.Snapshots, t.DataBytes = v.countSnapshots(engine, state), v.dataBytes()
 	}
 	return t
 }

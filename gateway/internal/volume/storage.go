@@ -20,3 +20,23 @@ func (v *Volume) Storage() api.VolumeStorage {
 		DefragmentedBytes: u.DefragmentedBytes,
 	}
 }
+
+// dataBytes estimates the read cache that all of the volume's data would take. It is the volume's
+// size if the data that a clone inherits is not known.
+func (v *Volume) dataBytes() int64 {
+	var bytes int64
+	for x, depth := v, 0; x != nil && depth < 8; depth++ {
+		engine := x.Engine()
+		if engine == nil {
+			break
+		}
+		// The live bytes are as old as the last survey, and the objects may be compressed.
+		bytes += max(engine.BucketUsage().LiveBytes, engine.Status().ObjectBytes)
+		origin, clone := engine.Origin()
+		if !clone {
+			return min(bytes, v.size.Load())
+		}
+		x = v.set.Get(origin.Volume)
+	}
+	return v.size.Load()
+}
