@@ -291,6 +291,7 @@ func (n *Node) wire(m mode) (err error) {
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
 		FollowLevel: n.followLevel, FollowSettings: n.followSettings, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
+		NodeName: func(id string) string { return n.monitor.Name(id) }, ReadCacheBytes: int64(n.cfg.Cache.ReadCache),
 		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.deletionDelay, Clock: n.clock,
 		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log, Jobs: n.jobs,
 	})

@@ -267,6 +267,9 @@ func printVolume(w io.Writer, v api.Volume, details bool) {
 		state += "; bucket full since " + when(v.BucketFullSince) + ": " + api.FreeSpaceAdvice
 	}
 	row(w, "State", state)
+	if d := v.Diagnosis; d != nil {
+		row(w, "Latency", strings.TrimSpace(d.Text+" "+d.Remedy))
+	}
 	policy := presetOf(v) + ": " + policyOf(v)
 	if p := v.WantedPolicy; p != nil {
 		policy += fmt.Sprintf(", lowered from ack=%s flush=%s, which needs a cluster", p.Ack, p.Flush)

@@ -262,6 +262,8 @@ type Volume struct {
 	// ThrottledSeconds is for how long the limits have kept commands waiting, since the owner started.
 	ThrottledSeconds float64 `json:"throttled_seconds,omitempty"`
 	Load             Load    `json:"load,omitzero"`
+	// Diagnosis is nil unless the node that answers serves the volume.
+	Diagnosis *Diagnosis `json:"diagnosis,omitempty"`
 
 	DestageStalled bool        `json:"destage_stalled,omitempty"` // no upload has completed for two minutes
 	OwnerName      string      `json:"owner_name,omitempty"`

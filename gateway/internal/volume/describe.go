@@ -90,6 +90,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.Mirrors = mirrors(v.ID, entry.Bucket)
 	}
 	v.set.opt.Assess(&out)
+	out.Diagnosis = v.diagnose(&out, s.Config.Policy.Effective(entry.WriteThrough))
 	for _, m := range state.MappedAt(v.ID) {
 		out.Mappings = append(out.Mappings, rules.DescribeMapping(state, m.Target, m.LUN))
 	}

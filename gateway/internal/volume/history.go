@@ -14,7 +14,7 @@ import (
 // The history has an hour of steps. Waits are summed over its last five minutes, and the load is
 // averaged over its last 15 seconds.
 const (
-	stepSeconds  = 5
+	stepSeconds  = 5 // as diagnosis.Step
 	historySteps = 3600 / stepSeconds
 	waitSteps    = 300 / stepSeconds
 	loadSteps    = 15 / stepSeconds
@@ -52,7 +52,9 @@ func (s *Set) scheduleSamples() {
 		s.ObserveSite(new(s.opt.Catalog.State()))
 		for _, v := range s.All() {
 			owned := v.Copy.Assigned() && !v.Entry().Trashed()
-			site[charts.DirtyBytes] += v.chart(now, v.history.add(now, int(steps), v.totals(), owned), owned)
+			totals := v.totals()
+			site[charts.DirtyBytes] += v.chart(now, v.history.add(now, int(steps), totals, owned), owned)
+			v.recent.Advance(now, int(steps), v.diagnosisCounters(totals), owned)
 			v.observeBucket()
 		}
 		s.charts.Add(charts.Site, site)

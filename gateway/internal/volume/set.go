@@ -50,6 +50,10 @@ type Options struct {
 	// Publish presents a catalogue to initiators. Only the named targets have changed.
 	Publish func(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit)
 	Ledger  *health.Ledger
+	// ReadCacheBytes is the configured size of the read cache.
+	ReadCacheBytes int64
+	// NodeName returns the name of the node with an ID.
+	NodeName func(id string) string
 	// Assess adds what the cluster knows to the description of a volume.
 	Assess     func(*api.Volume)
 	Events     *events.Log

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/diagnosis"
 	"github.com/isergate/isergate/gateway/internal/writecache"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/jobs"
@@ -32,6 +33,7 @@ type Volume struct {
 	stats     atomic.Pointer[volumeStats]
 	traffic   [opWrite + 1]traffic
 	history   history
+	recent    diagnosis.Window
 	stall     atomic.Int64 // see noteStall
 	chartDue  time.Time    // only the sampling uses it
 	listed    time.Time    // when this process learned of the volume
