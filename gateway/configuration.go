@@ -89,7 +89,7 @@ func (n *Node) storeSettings(context.Context) error {
 
 // adoptSettings makes the settings that "isergate init" has fetched those of a standalone node.
 func (n *Node) adoptSettings(ctx context.Context) error {
-	if state := n.own.State(); state.Settings.Revision > 0 || rules.Require(&state, rules.SiteSettings) != nil {
+	if state := n.own.State(); !sitesettings.FollowsFile(&state) || rules.Require(&state, rules.SiteSettings) != nil {
 		return nil
 	}
 	return n.storeSettings(ctx)

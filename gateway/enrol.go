@@ -25,7 +25,7 @@ const (
 // isUnused reports whether a node has nothing of its own, and has never been a cluster member.
 func (n *Node) isUnused() bool {
 	s := n.catalog.State()
-	return n.member == nil && len(s.Volumes)+len(s.Targets) == 0 && s.Standby.Role == "" && !cluster.WasMember(n.clusterDir())
+	return n.member == nil && isBlank(&s) && !cluster.WasMember(n.clusterDir())
 }
 
 // checkEnrolment keeps an unused node that belongs in a cluster from passing for a healthy site of its

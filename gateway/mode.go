@@ -47,7 +47,9 @@ func (n *Node) openStandalone(ctx context.Context) (m mode, err error) {
 		return m, err
 	}
 	if _, err := n.buckets.Open(ctx, n.buckets.Home()); err != nil { // fail before a journal is allocated
-		return m, err
+		if err = n.excuseDenial(err); err != nil {
+			return m, err
+		}
 	}
 	if n.engine, err = cache.Open(ctx, n.engineOptions()); err != nil {
 		return m, err

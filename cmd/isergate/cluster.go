@@ -65,7 +65,7 @@ func (c *cli) cluster() *cobra.Command {
 			return node.JoinCluster(ctx, api.JoinCluster{Token: cleanToken([]byte(token)), Replace: replace})
 		}),
 	}
-	join.Flags().StringVar(&replace, "replace", "", "drain and remove this dead `NODE`")
+	join.Flags().StringVar(&replace, "replace", "", "drain and remove this dead `NODE`; the usual way is \"isergate init --join --replace\"")
 	var valid time.Duration
 	var reusable, keys bool
 	token := &cobra.Command{

@@ -46,7 +46,8 @@ type setup struct {
 	origin  string            // of shared
 	created []string
 	machine service.Preparation
-	aside   string        // see setProvisionalAside
+	aside   string        // see setAside
+	earlier *earlierSetup // nil unless the configuration is renewed
 	final   config.Config // with the site's settings
 	priced  string        // where the prices come from
 
@@ -88,7 +89,11 @@ records their mount points: the node does not start while one is unmounted.
 
 If a check fails, it leaves no files. It overwrites nothing: existing keys are used, and the package's
 unused sample is renamed. With --if-not-exists on a configured node, it compares the given values with
-the node's files, and fails if one differs.`,
+the node's files, and fails if one differs.
+
+After a change of the data disk, --replace and --existing-site renew the site's settings and keys on a
+configured node. Its paths, addresses and other own settings stay, and the former files are moved to a
+subdirectory. The node must be stopped, and its data directory unused.`,
 		Example: `  isergate init --address 10.0.0.1 --bucket 's3://my-bucket/site1?region=eu-central-1' --read-cache auto
   ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2
   ssh gw1 isergate cluster token --keys | isergate init --join - --address 10.0.0.2 --replace gw2`,
@@ -107,7 +112,11 @@ the node's files, and fails if one differs.`,
 		if configured := exists(file) && !unusedSample(file); configured && *repeat {
 			return s.repeat(ctx, cmd.InOrStdin(), file)
 		} else if configured && !s.correctsProvisional(file) {
-			return s.errConfigured(file)
+			if !s.mayRenew() {
+				return s.errConfigured(file)
+			} else if err := s.beginRenewal(file); err != nil {
+				return err
+			}
 		}
 		asks := s.value("bucket") == "" && s.from == "" && !s.flags.Changed("join") && !s.assigns("bucket.url")
 		if asks {
@@ -120,7 +129,7 @@ the node's files, and fails if one differs.`,
 				_ = os.Remove(path)
 			}
 			s.machine.Undo()
-			if err := s.restoreProvisional(); err != nil {
+			if err := s.restoreAside(); err != nil {
 				c.warn("%v", err)
 			}
 			if asks {
@@ -128,7 +137,9 @@ the node's files, and fails if one differs.`,
 			}
 			return err
 		}
-		if s.aside != "" {
+		if s.earlier != nil {
+			c.note("the site's settings and keys were renewed; the former files are in %s", s.aside)
+		} else if s.aside != "" {
 			c.note("the earlier configuration was never started, and is now in %s", s.aside)
 		}
 		result := map[string]string{"config": file, "prices": s.priced, "read_cache": s.final.Cache.ReadCache.String(), "memory": s.final.Memory.String()}
@@ -151,7 +162,7 @@ func (c *cli) newSetup(flags *pflag.FlagSet) *setup {
 	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
 	flags.StringArrayVar(&s.assignments, "set", nil, "set any configuration key, as `KEY=VALUE`; may be repeated")
 	flags.BoolVar(&s.encrypt, "encrypt", false, "encrypt new volumes by default (encryption.default)")
-	flags.BoolVar(&s.existingSite, "existing-site", false, "with --key-file: fail if the bucket holds no site")
+	flags.BoolVar(&s.existingSite, "existing-site", false, "with --key-file: fail if the bucket holds no site, and renew the files of a node with a new data disk")
 	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
 	flags.BoolVar(&s.shareBucket, "share-bucket", false, "set up a new site although another site uses the bucket prefix")
 	for _, f := range keyFlags {
@@ -171,10 +182,11 @@ func (s *setup) assigns(key string) bool {
 
 func (s *setup) errConfigured(file string) error {
 	if s.join == "" {
-		return fmt.Errorf("%s exists, and init overwrites nothing: edit it, use another --dir, or add --if-not-exists to compare it", file)
+		return fmt.Errorf("%s exists, and init overwrites nothing: edit it, use another --dir, or add --if-not-exists to compare it; "+
+			"to rebuild a site on a new data disk, add --existing-site", file)
 	}
-	return fmt.Errorf(`%s exists, and init overwrites nothing. If it has this site's settings and keys, start the node, and unless it joins by itself, `+
-		`run "isergate cluster join - [--replace NODE]". Otherwise stop the node and move %s aside`, file, s.dir)
+	return fmt.Errorf("%s exists, and init overwrites nothing. If this node has a new data disk, add --replace NODE. "+
+		"If it is set up and has not joined yet, start it. Otherwise stop it, and move %s aside", file, s.dir)
 }
 
 func (s *setup) printNextSteps(w io.Writer, file string) {
@@ -194,7 +206,7 @@ func (s *setup) printNextSteps(w io.Writer, file string) {
 	fmt.Fprintln(w, "Start the node:", start)
 	switch {
 	case s.shared.Replaced != nil:
-		fmt.Fprintf(w, "It then replaces node %s. Start it within a day, and wait for it with: isergate status --wait 1h --check\n", s.shared.Replaced.Name)
+		fmt.Fprintf(w, "It then replaces node %s. Start it within a day, and wait for it with: isergate status --wait 1h --ready\n", s.shared.Replaced.Name)
 	case s.join != "":
 		fmt.Fprintln(w, "It then joins the cluster. Start it within a day.")
 	case s.origin != "" && s.from == "":
@@ -229,6 +241,9 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	if err := s.readRecorded(ctx); err != nil {
 		return err
 	}
+	if err := s.renewSiteFiles(); err != nil {
+		return err
+	}
 	text, settings, err := s.document()
 	if err != nil {
 		return api.Errorf(api.CodeInvalid, "%w", err)
@@ -261,6 +276,9 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 		if err := s.prepareService(&settings); err != nil {
 			return fmt.Errorf("nothing was configured: %w", err)
 		}
+	}
+	if s.earlier != nil {
+		return s.replaceKeepingCopy("isergate.yaml", text)
 	}
 	if unusedSample(file) && !exists(file+".sample") {
 		if err := os.Rename(file, file+".sample"); err != nil {
@@ -384,7 +402,7 @@ func (s *setup) checkMachine(ctx context.Context, settings *config.Config, file 
 	if err := gateway.CheckConfig(*settings); err != nil {
 		return err
 	}
-	if s.join != "" && exists(filepath.Join(settings.DataDir, "catalog")) {
+	if s.join != "" && s.earlier == nil && exists(filepath.Join(settings.DataDir, "catalog")) {
 		s.warn(`%s has been used before. The node joins only if it has no volumes and was never a member; otherwise give it an empty directory`, settings.DataDir)
 	}
 	var err error

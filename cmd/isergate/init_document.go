@@ -34,7 +34,7 @@ func (s *setup) checkFlags() error {
 		}
 	}
 	if s.replace != "" && !s.flags.Changed("join") {
-		return errors.New(`--replace needs --join; for a configured node, use "isergate cluster join - --replace NODE"`)
+		return errors.New(`--replace needs --join, with a token of "isergate cluster token --keys"`)
 	}
 	if s.existingSite && s.masterKeys == (config.Encryption{}) {
 		return errors.New("--existing-site needs --key-file or --key-command")
@@ -107,6 +107,7 @@ func (s *setup) document() (text []byte, settings config.Config, _ error) {
 		return nil, settings, err
 	}
 	s.describeNode(d)
+	s.keepOwnSettings(d)
 	s.nameSecrets(d)
 	s.closeWitness(d)
 	s.chooseSiteSettings(d)

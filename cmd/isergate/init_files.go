@@ -76,6 +76,8 @@ func (s *setup) create(name string, content []byte, mode os.FileMode) error {
 func (s *setup) useBucketAccess(file string) error {
 	if text, err := s.credentials(); err != nil {
 		return api.Errorf(api.CodeInvalid, "S3 keys: %w", err)
+	} else if err := s.renewBucketAccess(text); err != nil {
+		return err
 	} else if text != nil {
 		if err := s.ensure(sitesetup.Credentials, text, groupReadable); err != nil {
 			return err
@@ -101,13 +103,10 @@ func (s *setup) useBucketAccess(file string) error {
 // writeSecrets writes the files that a configuration names in this directory: those of the site, or
 // else new ones. A file that is there already prevails, so that a stolen secret does not come back.
 // Only the master keys must match, because the site's data needs them.
-func (s *setup) writeSecrets(settings *config.Config) (err error) {
-	files := map[string][]byte{}
-	maps.Copy(files, s.shared.Files)
-	if s.masterKeys.KeyFile != "" {
-		if files[sitesetup.MasterKey], err = textfile.Read(s.masterKeys.KeyFile); err != nil {
-			return api.Errorf(api.CodeInvalid, "--key-file: %w", err)
-		}
+func (s *setup) writeSecrets(settings *config.Config) error {
+	files, err := s.siteFiles()
+	if err != nil {
+		return err
 	}
 	named := []string{settings.Encryption.KeyFile, settings.API.TokenFile, settings.API.AuthorityKey, settings.Webhook.TokenFile}
 	for _, name := range slices.Sorted(maps.Keys(sitesetup.FileKeys)) {
@@ -142,6 +141,18 @@ func (s *setup) writeSecrets(settings *config.Config) (err error) {
 		}
 	}
 	return s.writeCertificates(settings)
+}
+
+// siteFiles returns the files that the site and --key-file provide.
+func (s *setup) siteFiles() (files map[string][]byte, err error) {
+	files = map[string][]byte{}
+	maps.Copy(files, s.shared.Files)
+	if s.masterKeys.KeyFile != "" {
+		if files[sitesetup.MasterKey], err = textfile.Read(s.masterKeys.KeyFile); err != nil {
+			return nil, api.Errorf(api.CodeInvalid, "--key-file: %w", err)
+		}
+	}
+	return files, nil
 }
 
 func (s *setup) newSecret(name string) ([]byte, error) {
@@ -187,7 +198,7 @@ func (s *setup) credentials() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-	case exists(s.path(sitesetup.Credentials)):
+	case exists(s.path(sitesetup.Credentials)) && !s.renewsCredentials():
 	case shared != nil:
 		return shared, nil
 	case s.keys.AccessKeyID == "" && os.Getenv("AWS_SESSION_TOKEN") == "": // temporary keys would expire

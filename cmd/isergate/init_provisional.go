@@ -1,8 +1,6 @@
 package main
 
 import (
-	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -52,29 +50,6 @@ func (s *setup) setProvisionalAside() error {
 	if err != nil {
 		return err
 	}
-	if s.aside, err = os.MkdirTemp(s.dir, "replaced-"); err != nil {
-		return err
-	}
 	names := slices.DeleteFunc(strings.Split(string(text), "\n"), func(name string) bool { return !filepath.IsLocal(name) })
-	for _, name := range append(names, "isergate.yaml", provisionalFile) {
-		if err := os.Rename(s.path(name), filepath.Join(s.aside, name)); err != nil && !os.IsNotExist(err) {
-			return err
-		}
-	}
-	return nil
-}
-
-// restoreProvisional undoes setProvisionalAside.
-func (s *setup) restoreProvisional() error {
-	if s.aside == "" {
-		return nil
-	}
-	files, err := os.ReadDir(s.aside)
-	for _, f := range files {
-		err = errors.Join(err, os.Rename(filepath.Join(s.aside, f.Name()), s.path(f.Name())))
-	}
-	if err != nil {
-		return fmt.Errorf("the earlier configuration remains in %s: %w", s.aside, err)
-	}
-	return os.Remove(s.aside)
+	return s.setAside(append(names, "isergate.yaml", provisionalFile)...)
 }

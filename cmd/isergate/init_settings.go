@@ -37,6 +37,9 @@ func (s *setup) writeSiteSettings(own config.Config) (config.Config, error) {
 	if joins := s.shared.JoinToken != ""; joins && overridden != nil {
 		s.warn(`the site has set %s, which prevails once this node has joined: to keep this node's value, list the key under ignore_site_settings`, strings.Join(overridden, ", "))
 	}
+	if err == nil && len(values) == 0 && s.wasSetAside(sitesetup.SiteSettings) { // a start on the new disk has adopted the former ones
+		err = s.create(sitesetup.SiteSettings, []byte("{}\n"), groupReadable)
+	}
 	if err != nil || len(values) == 0 {
 		return own, err
 	}

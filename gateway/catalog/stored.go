@@ -7,7 +7,8 @@ import (
 	"github.com/isergate/isergate/cluster/identity"
 )
 
-func readStored(dataDir string) (State, error) {
+// StoredState returns the catalogue in a data directory. The node may be running.
+func StoredState(dataDir string) (State, error) {
 	text, err := readBounded(filepath.Join(dataDir, fileName))
 	if err != nil {
 		return State{}, err
@@ -17,7 +18,7 @@ func readStored(dataDir string) (State, error) {
 
 // StoredSettings returns the site's settings as a node last stored them. The node may be running.
 func StoredSettings(dataDir string) (Settings, error) {
-	s, err := readStored(dataDir)
+	s, err := StoredState(dataDir)
 	return s.Settings, err
 }
 
@@ -30,7 +31,7 @@ func StoredMirrors(dataDir string) ([]Mirror, error) {
 		return nil, err
 	}
 	if !member {
-		s, err := readStored(dataDir)
+		s, err := StoredState(dataDir)
 		return s.Mirrors, err
 	}
 	id, err := identity.Load(dir)

@@ -129,6 +129,16 @@ func (d *Document) SetComment(key, comment string) {
 	}
 }
 
+// Copy gives a key the value that it has in another document, if it has one there.
+func (d *Document) Copy(from *Document, key string) {
+	if n := from.find(key); n != nil {
+		for n.Kind == yaml.AliasNode { // its anchor may not be copied
+			n = n.Alias
+		}
+		d.put(key, n)
+	}
+}
+
 // SetList gives a key a list of values.
 func (d *Document) SetList(key string, values ...string) {
 	list := &yaml.Node{Kind: yaml.SequenceNode}

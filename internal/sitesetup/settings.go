@@ -30,6 +30,9 @@ var keyVariables = regexp.MustCompile(`(?m)^[ \t]*AWS_(ACCESS_KEY(_ID)?|SECRET(_
 func (s Setup) SetS3Key(id, secret string) {
 	s.Files[Credentials] = fmt.Appendf(nil, "[default]\naws_access_key_id = %s\naws_secret_access_key = %s\n", id, secret)
 	if text, found := s.Files[Environment]; found {
-		s.Files[Environment] = keyVariables.ReplaceAll(text, nil)
+		s.Files[Environment] = WithoutS3Key(text)
 	}
 }
+
+// WithoutS3Key returns the file Environment without the lines that would prevail over Credentials.
+func WithoutS3Key(environment []byte) []byte { return keyVariables.ReplaceAll(environment, nil) }

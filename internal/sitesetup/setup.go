@@ -19,8 +19,8 @@ const (
 	WebhookToken = "webhook.token"
 	Credentials  = "credentials"
 	Environment  = "environment"
-	// SiteSettings has what "isergate config set" had set when the node was set up. Only a node whose
-	// catalogue has no settings reads it. It needs format level 7.
+	// SiteSettings has what "isergate config set" had set when the node was set up. Only a node that
+	// has not been used yet reads it. It needs format level 7.
 	SiteSettings = "site-settings.json"
 )
 
@@ -37,9 +37,9 @@ var ServerFiles = []string{APIToken, AuthorityKey}
 // TrustedFile has the authority's certificate for clients. It lies beside AuthorityKey, and follows from it.
 const TrustedFile = "ca.pem"
 
-// nodeKeys hold a node's name, role, addresses and paths. All other settings are shared, so that a
+// NodeKeys hold a node's name, role, addresses and paths. All other settings are shared, so that a
 // new one cannot be forgotten.
-var nodeKeys = []string{
+var NodeKeys = []string{
 	"name", "data_dir", "portals", "demo", "cache.journal_dir", "cache.read_cache_dir", "debug.pprof", "metrics.listen",
 	"api.socket", "api.listen", "api.tls_cert", "api.tls_key", "dashboard.listen", "dashboard.loopback", "dashboard.tls_cert", "dashboard.tls_key",
 	"cluster.listen", "cluster.advertise", "cluster.zone", "cluster.witness", "cluster.token_file", "ignore_site_settings",
@@ -84,7 +84,7 @@ func Extract(d *Document, read func(name, path string) ([]byte, error)) (Setup, 
 	if d.Get("encryption.key_command") != "" {
 		delete(s.Files, MasterKey)
 	}
-	for _, key := range nodeKeys {
+	for _, key := range NodeKeys {
 		d.Delete(key)
 	}
 	text, err := d.Text()

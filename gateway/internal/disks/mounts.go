@@ -42,6 +42,12 @@ func (m machine) mountsFileText(c *config.Config) []byte {
 	return []byte(mountsHeader + strings.Join(points, ""))
 }
 
+// CheckMounts is the part of Check that a node with new, empty disks must pass too.
+func CheckMounts(c *config.Config) error {
+	_, err := thisMachine.checkMounts(c)
+	return err
+}
+
 // checkMounts returns an error if a directory lies below a mount point at which nothing is mounted.
 // If only fstab names that mount point and the node has used the directory, the result is a warning,
 // because earlier releases started there.

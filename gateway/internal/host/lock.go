@@ -48,6 +48,17 @@ func LockDir(dir string) (*DirLock, error) {
 	return &DirLock{f}, nil
 }
 
+// IsLocked reports whether a process holds a data directory. It creates nothing.
+func IsLocked(dir string) bool {
+	f, err := os.Open(filepath.Join(dir, "lock"))
+	if err != nil {
+		return false
+	}
+	err = unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB)
+	_ = Unlock(f) // it was only read
+	return errors.Is(err, unix.EWOULDBLOCK)
+}
+
 // Release gives the directory back.
 func (l *DirLock) Release() error { return Unlock(l.f) }
 

@@ -15,9 +15,10 @@ import (
 // Stored returns the site's settings as a node last knew them. It needs no lock and no quorum. A new
 // node has those that "isergate init" has fetched from its site, or from the site's record.
 func Stored(file *config.Config) (catalog.Settings, error) {
-	site, _ := catalog.StoredSettings(file.DataDir) // opening the catalogue reports its damage
+	state, _ := catalog.StoredState(file.DataDir) // opening the catalogue reports its damage
+	site := state.Settings
 	dir, _ := file.Source()
-	if site.Revision > 0 || dir == "" {
+	if !FollowsFile(&state) || dir == "" {
 		return site, nil
 	}
 	path := filepath.Join(dir, sitesetup.SiteSettings)
@@ -25,6 +26,7 @@ func Stored(file *config.Config) (catalog.Settings, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return site, nil
 	} else if err == nil {
+		site = catalog.Settings{}
 		site.Values, err = sitesetup.DecodeSettings(text)
 	}
 	if err != nil {
@@ -32,4 +34,13 @@ func Stored(file *config.Config) (catalog.Settings, error) {
 	}
 	site.Revision = 1
 	return site, nil
+}
+
+// FollowsFile reports whether the settings that "isergate init" has fetched prevail over those in a
+// node's own catalogue. They do until the node is used, because init may renew them after a start on
+// a new disk has stored outdated ones, as revision 1.
+func FollowsFile(own *catalog.State) bool {
+	s := &own.Settings
+	onlyAdopted := s.Revision == 1 && !s.Copy && len(s.AccessKey) == 0
+	return s.Revision == 0 || onlyAdopted && len(own.Volumes)+len(own.Targets) == 0
 }

@@ -14,9 +14,9 @@ func TestProductionGuideIsShort(t *testing.T) {
 	}{
 		{guidePage, "Install the nodes", 11},
 		{guidePage, "Mount the first disk", 7},
-		{clusteringPage, replaceSection, 4},
+		{clusteringPage, replaceSection, 5},
 		{disasterPage, drillSection, 2 + 1}, // and the installation
-		{disasterPage, rebuildSection, 3},
+		{disasterPage, rebuildSection, 4},
 	} {
 		// With fewer, a block may have lost the line that names its machine, so that no test runs it.
 		if n := countCommands(manualSection(t, job.page, job.heading)); n != job.commands {

@@ -83,7 +83,7 @@ func (a *Service) beginRebuild(ctx context.Context, was catalog.Standby, r api.R
 	}
 	if !force {
 		if text := cmp.Or(a.shorterDelay(&record.Config), a.otherAuthority(record)); text != "" {
-			return was, rules.Conflict(`%s: stop the node, move its configuration's directory aside, and run "isergate init --bucket URL --key-file FILE"; or if that is intended, as after a theft, add --force`, text)
+			return was, rules.Conflict(`%s: stop the node, and run "isergate init --bucket URL --key-file FILE --existing-site"; or if that is intended, as after a theft, add --force`, text)
 		}
 		if err := checkStopped(ctx, b, record, a.opt.Clock.Earliest()); err != nil {
 			return was, err

@@ -25,6 +25,10 @@ systemctl() {
 		disown
 		isergate status --wait 1min >/dev/null 2>&1 || [ -S data/api.sock ] # systemd waits until the node listens
 		;;
+	"stop isergate")
+		flock --nonblock lock true || kill "$(cat pid)"
+		flock lock rm -f pid
+		;;
 	"reload isergate") kill -HUP "$(cat pid)" ;;
 	*) return 1 ;;
 	esac
