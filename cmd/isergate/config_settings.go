@@ -152,13 +152,25 @@ func (c *cli) changesSettings(cmd *cobra.Command, fill func(*api.ChangeSettings,
 		}
 		return c.print(out, func(w io.Writer) {
 			printSettings(w, out)
-			printSettingsOutcome(w, out, r.DryRun)
+			printSettingsOutcome(w, out, r.DryRun, func() string { return restartAdvice(ctx, node) })
 		})
 	})
 	return cmd
 }
 
-func printSettingsOutcome(w io.Writer, out api.Settings, dryRun bool) {
+// restartAdvice is the next step of the problem restart_pending, which knows whether the cluster can
+// spare a node.
+func restartAdvice(ctx context.Context, node *api.Client) string {
+	h, _ := node.Health(ctx) // the change is made, with or without the advice
+	for _, p := range h.Problems {
+		if p.Code == api.ProblemRestartPending {
+			return printable(p.Advice())
+		}
+	}
+	return `For the steps, see "isergate problem list".`
+}
+
+func printSettingsOutcome(w io.Writer, out api.Settings, dryRun bool, advice func() string) {
 	var restart, keys []string
 	for _, s := range out.Items {
 		keys = append(keys, s.Key)
@@ -178,7 +190,7 @@ func printSettingsOutcome(w io.Writer, out api.Settings, dryRun bool) {
 		fmt.Fprintln(w, "The change is in force.")
 	}
 	if slices.Sort(restart); restart != nil {
-		fmt.Fprintf(w, "To apply it, run on %s, one at a time: systemctl restart isergate && isergate status --wait 5min --check\n", list(slices.Compact(restart)))
+		fmt.Fprintf(w, "To apply it, %s must restart.\n%s\n", units.Names("node", slices.Compact(restart)), advice())
 	}
 	if !out.Changed {
 		return

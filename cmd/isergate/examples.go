@@ -9,7 +9,7 @@ import (
 // examples has the arguments of each command's examples, with the usual case first. They follow any
 // that the command defines itself. Every daily command needs one.
 var examples = map[string][]string{
-	"status":           {"", "--check --wait=2min"},
+	"status":           {"", "--check --wait=2min", "--ready --wait=10min"},
 	"problem list":     {"", "--details"},
 	"problem silence":  {"all --for 2h --reason 'switch upgrade'", "all --undo"},
 	"dashboard":        {""},

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/procedure"
 )
 
 func (c *cli) volumeMove() *cobra.Command {
@@ -71,7 +72,7 @@ loses its disks while the node is down, unless it logs in elsewhere, as at a red
 			if ignored.all || len(ignored.names) > 0 {
 				c.warnOfDependentHosts(ctx, node, name)
 			}
-			return c.done("Node %[1]s can be stopped. When it is back, run: isergate cluster resume %[1]s", name)
+			return c.done("Node %[1]s can be stopped. When it is back, run there: %[2]s && isergate cluster resume %[1]s", name, procedure.Wait)
 		}),
 	}
 	cmd.Flags().Var(newDuration(&length, time.Hour), "for", "length of the maintenance")

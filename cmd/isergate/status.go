@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,18 +23,22 @@ import (
 
 func (c *cli) status() *cobra.Command {
 	var wait time.Duration
-	var check bool
+	var check, ready bool
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the site's status; exit 0 if this node is serving", Args: cobra.NoArgs,
 		Long: `Show the site's health, volumes and nodes, and the progress of long work such as restores.
-The exit code is 0 if the node that answers is serving. In JSON, the totals of all nodes are in "site".`,
+The exit code is 0 if the node that answers is serving. In JSON, the totals of all nodes are in "site".
+
+After a restart or a replacement, use --ready on that node. It asks only for the quorum, all copies of the
+volumes, and the hosts' paths to a node that has just started, for which hosts get a minute. --check
+asks for the health of the whole site, and so fails on any warning.`,
 		RunE: c.asks(func(ctx context.Context, node *api.Client, _ []string) error {
-			if check { // a gateway that hangs must fail the check
+			if check || ready { // a gateway that hangs must fail the check
 				var cancel context.CancelFunc
 				ctx, cancel = context.WithTimeout(ctx, wait+doctor.Timeout)
 				defer cancel()
 			}
-			s, h, err := c.awaitStatus(ctx, node, wait, check)
+			s, h, err := c.awaitStatus(ctx, node, wait, check, ready)
 			if s.State == "" {
 				return err
 			}
@@ -43,11 +48,12 @@ The exit code is 0 if the node that answers is serving. In JSON, the totals of a
 			}
 			printErr := c.print(struct {
 				api.Status
-				Verdict  api.Severity      `json:"verdict,omitempty"`
-				Problems []api.Problem     `json:"problems,omitzero"`
-				Reach    []api.BucketReach `json:"reach,omitempty"`
-				Site     *siteStatus       `json:"site,omitempty"`
-			}{s, h.Verdict, h.Problems, h.Reach, site}, func(w io.Writer) {
+				Verdict   api.Severity      `json:"verdict,omitempty"`
+				Problems  []api.Problem     `json:"problems,omitzero"`
+				Reach     []api.BucketReach `json:"reach,omitempty"`
+				Site      *siteStatus       `json:"site,omitempty"`
+				Readiness *api.Readiness    `json:"readiness,omitempty"`
+			}{s, h.Verdict, h.Problems, h.Reach, site, h.Readiness}, func(w io.Writer) {
 				printStatus(w, site.widen(s), h, c.details)
 				c.printSite(w, site, s.Member)
 			})
@@ -55,22 +61,39 @@ The exit code is 0 if the node that answers is serving. In JSON, the totals of a
 		}),
 	}
 	cmd.Flags().BoolVar(&check, "check", false, "exit 1 if the gateway or its cluster has a problem other than a notice")
-	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to serve, and with --check for its problems to close")
+	cmd.Flags().BoolVar(&ready, "ready", false, "exit 1 unless the quorum, the copies and the hosts' paths are back; other problems do not count")
+	cmd.Flags().Var(newDuration(&wait, 0), "wait", "wait up to this long for the gateway to serve, and for --check or --ready to pass")
 	return c.withDetails(cmd)
 }
 
-// awaitStatus asks until the node serves, and with check until it is also healthy, up to wait.
-func (c *cli) awaitStatus(ctx context.Context, node *api.Client, wait time.Duration, check bool) (api.Status, api.Health, error) {
+// awaitStatus asks until the node serves, and is healthy or ready if that is asked for, up to wait.
+func (c *cli) awaitStatus(ctx context.Context, node *api.Client, wait time.Duration, check, ready bool) (api.Status, api.Health, error) {
+	var waitsFor atomic.Pointer[string]
+	waitsFor.Store(new("waiting for the gateway to serve"))
+	if ready && wait > 0 {
+		defer c.progress(func() string { return "status: " + *waitsFor.Load() })()
+	}
 	for deadline := time.Now().Add(wait); ; {
 		s, notServing := c.awaitServing(ctx, node, time.Until(deadline))
 		if s.State == "" {
 			return s, api.Health{}, notServing
 		}
 		h, err := doctor.Health(ctx, node)
-		if !check {
+		if !check && !ready {
 			return s, h, notServing
 		}
-		if err = cmp.Or(problemsError(h), notServing, err); err == nil && time.Now().Before(deadline) && joinPending(ctx, node) {
+		if ready && err == nil && h.Readiness == nil {
+			return s, h, errors.New("the gateway runs an older release, which does not report its readiness: use --check")
+		}
+		err = cmp.Or(notServing, err)
+		if ready && err == nil && !h.Readiness.Ready {
+			err = errors.New("not ready: " + printable(strings.Join(h.Readiness.Pending, "; ")))
+			waitsFor.Store(new(err.Error()))
+		}
+		if check {
+			err = cmp.Or(problemsError(h), err)
+		}
+		if check && err == nil && time.Now().Before(deadline) && joinPending(ctx, node) {
 			_ = backoff.Sleep(ctx, time.Second/4) // the next request reports the end of ctx
 			continue
 		}

@@ -97,6 +97,15 @@ type Health struct {
 	Silences []Silence `json:"silences,omitempty"`
 	// Reach says how far back each versioned bucket and mirror can be restored.
 	Reach []BucketReach `json:"reach,omitempty"`
+	// Readiness is absent in the answer of an older release.
+	Readiness *Readiness `json:"readiness,omitempty"`
+}
+
+// Readiness says whether the restart or replacement of a node is complete, so that the next node may
+// follow. It depends only on the quorum, the volumes' copies and the hosts' paths.
+type Readiness struct {
+	Ready   bool     `json:"ready"`
+	Pending []string `json:"pending,omitempty"` // what is still missing
 }
 
 // Problem is one cause, however many objects it affects.

@@ -126,6 +126,9 @@ type VolumeSummary struct {
 
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`
+
+	// ReplicasReconnecting counts the replicas to which the owner has no connection, in sync or not.
+	ReplicasReconnecting int `json:"replicas_reconnecting,omitempty"`
 }
 
 // Report is one node's part of an Overview.

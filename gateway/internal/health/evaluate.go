@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/procedure"
 )
 
 const (
@@ -30,6 +31,8 @@ const (
 	stuckAfter = 10 * time.Second
 	// joinGrace is how long a new volume without dirty data may take to open and gain its replicas.
 	joinGrace = time.Minute
+	// contactGrace is how long the leader may take to reach a node that has joined.
+	contactGrace = 30 * time.Second
 )
 
 // Input is what one node knows of its cluster.
@@ -88,7 +91,9 @@ func Evaluate(in Input) []api.Problem {
 		e.records(v)
 		e.recovery(v)
 		if !quorum {
-			e.found[string(api.ProblemNoQuorum)].affects(v.Name)
+			if f := e.found[string(api.ProblemNoQuorum)]; f != nil { // nil while the node joins
+				f.affects(v.Name)
+			}
 			continue
 		}
 		e.otherBucket(v)
@@ -255,6 +260,12 @@ func (e *evaluation) quorum() bool {
 	if e.Cluster.Error == "" && !e.Overview.Incomplete {
 		return true
 	}
+	if e.joining() {
+		f, _ := e.problem(api.ProblemNodeImpaired, notJoined)
+		f.on(e.self().ID).Summary = fmt.Sprintf("Node %s is joining its cluster, and serves nothing yet.", e.name(e.self().ID))
+		f.Next, f.Command = "This ends within seconds.", procedure.Wait
+		return false
+	}
 	f, _ := e.problem(api.ProblemNoQuorum, "")
 	var self string
 	var silent []string
@@ -280,6 +291,15 @@ func (e *evaluation) quorum() bool {
 	return false
 }
 
+// joining reports whether this node has just been admitted, and is still waiting for the leader's
+// first contact. The cluster had a quorum when it admitted the node.
+func (e *evaluation) joining() bool {
+	waiting := e.Overview.Incomplete && (e.Cluster.Error == "" || e.Cluster.Health == "cut off")
+	return waiting && slices.ContainsFunc(e.Overview.Events, func(x api.Event) bool {
+		return x.Type == "cluster_joined" && x.Node == e.self().ID && e.Overview.Time.Sub(x.Time).Abs() < contactGrace
+	})
+}
+
 func (e *evaluation) node(n *api.NodeOverview) {
 	what, detail := "is down", n.Error
 	switch {
@@ -300,7 +320,7 @@ func (e *evaluation) node(n *api.NodeOverview) {
 	f.Next = "Start it, or repair the network to it, and stop no other node. If it is lost for good, replace it."
 	if until := n.MaintenanceUntil; until != nil && e.Overview.Time.Before(*until) {
 		what, f.Severity = "is down for maintenance until "+until.UTC().Format("2006-01-02 15:04 MST"), api.SeverityNotice
-		f.Next, f.Command = "Stop no other node. When this one is back, end its maintenance.", "isergate cluster resume "+e.name(n.ID)
+		f.Next, f.Command = "Stop no other node. When this one is back, wait for it there, and end its maintenance.", procedure.Wait+" && isergate cluster resume "+e.name(n.ID)
 	}
 	f.summarize = func(volumes string) string {
 		text := fmt.Sprintf("Node %s at %s %s", e.name(n.ID), n.Address, what)

@@ -9,6 +9,9 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 )
 
+// notJoined is the fault of a node that belongs in a cluster, and is not a member.
+const notJoined = "node_not_joined"
+
 // impairments has the text of node_impaired for each type of fault. %s stands for the nodes.
 var impairments = map[string]advice{
 	"audit_log_failing": {
@@ -51,10 +54,11 @@ var impairments = map[string]advice{
 	"memory_setting_low": {
 		"The setting memory is too small for the read cache on %s, so the gateway may be slow or use more.", "Raise the setting memory or lower cache.read_cache, and restart.", "problem list --details",
 	},
-	"node_not_joined": {
+	notJoined: {
 		"The gateway on %s is not a member of its cluster, and serves nothing.",
-		`If this lasts, join it with a new token, and with --replace if it takes a lost node's place. If the whole site is lost, run "isergate recovery rebuild".`,
-		"cluster join --help",
+		`If its disk is new, stop the service, and run "isergate init --join - --replace NODE" with a new token. ` +
+			`If the whole site is lost, run "isergate recovery rebuild". Otherwise the details say why it has not joined.`,
+		"problem list --details",
 	},
 	"site_record_failing": {
 		"The site's record cannot be stored by %s, so a rebuild would not bring back its present configuration.",

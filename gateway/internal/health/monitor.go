@@ -87,6 +87,7 @@ func (m *Monitor) Judge(in Input) {
 	in.WebhookError, in.Stored = m.webhookError(), m.opt.Ledger.Faults()
 	o, problems := in.Overview, Evaluate(in)
 	problems = append(problems, m.undecided(&in, problems)...)
+	guardRestarts(in, problems)
 	o.Silences = m.opt.Ledger.Silences(o.Time)
 	ids := make(map[string]string, len(o.Volumes))
 	for _, v := range o.Volumes {

@@ -32,10 +32,36 @@ func (m *Monitor) undecided(in *Input, found []api.Problem) (kept []api.Problem)
 		unpriced := p.Code == api.ProblemOverBudget && in.Budget.undecided()
 		if unpriced || pathsCannotTell(in, p, found) || slices.ContainsFunc(in.Overview.Nodes, byNode) || slices.ContainsFunc(in.Overview.Volumes, byOwner) {
 			p.Dismissed = false // Judge decides
+			narrow(in, p)
 			kept = append(kept, *p)
 		}
 	}
 	return kept
+}
+
+// narrow drops from a recorded problem the nodes that have since reported being rid of it, so that
+// nobody repairs or restarts those while the others are down.
+func narrow(in *Input, p *api.Problem) {
+	if !slices.Contains(ofEachNode, p.Code) {
+		return
+	}
+	e := evaluation{Input: *in}
+	left := slices.DeleteFunc(slices.Clone(p.Nodes), func(id string) bool {
+		return !slices.ContainsFunc(in.Overview.Nodes, func(n api.NodeOverview) bool { return n.ID == id && nodeCannotTell(in, &n, p) })
+	})
+	if len(left) == 0 {
+		return
+	}
+	p.Summary, p.Nodes = strings.Replace(p.Summary, e.names(p.Nodes), e.names(left), 1), left
+	if absent := e.absent(); advisesRestart(p) && includes(absent, left) {
+		p.Next, p.Command = "Bring "+e.names(left)+" back, and stop no other node. Only then is it known whether the problem remains.", "isergate cluster list"
+	}
+}
+
+// ofEachNode are the codes that each node reports of itself.
+var ofEachNode = []api.ProblemCode{
+	api.ProblemBucketUnsafe, api.ProblemBucketsDiffer, api.ProblemCredentialExpiring, api.ProblemJournalFilling,
+	api.ProblemKeyMissing, api.ProblemNodeImpaired, api.ProblemRestartPending, api.ProblemSettingsDiffer,
 }
 
 func (in *Input) undecidedOn(node, id string) bool {
@@ -46,10 +72,10 @@ func (in *Input) undecidedOn(node, id string) bool {
 func nodeCannotTell(in *Input, n *api.NodeOverview, p *api.Problem) bool {
 	named := slices.Contains(p.Nodes, n.ID)
 	silent, undecided := n.Status == nil || n.Status.Cluster != "", in.undecidedOn(n.ID, p.ID)
-	switch p.Code {
-	case api.ProblemBucketUnsafe, api.ProblemBucketsDiffer, api.ProblemCredentialExpiring, api.ProblemJournalFilling,
-		api.ProblemKeyMissing, api.ProblemNodeImpaired, api.ProblemRestartPending, api.ProblemSettingsDiffer:
+	if slices.Contains(ofEachNode, p.Code) {
 		return named && (silent || undecided)
+	}
+	switch p.Code {
 	case api.ProblemJobFailing: // a volume's new owner takes its jobs over
 		return undecided || named && silent && len(p.Volumes) == 0
 	case api.ProblemStandbyBehind: // a node that is down keeps its share of the followed volumes

@@ -95,6 +95,26 @@ func (v *View) disconnected(l *link, now time.Time) bool {
 	return waited
 }
 
+// Awaited names the hosts that should be about to return to a server that has just started: those
+// that are logged in to all other running servers. After PathGrace, such a host is one of the Gaps.
+func (v *View) Awaited() (phrases []string) {
+	var groups []group
+	for _, l := range v.links {
+		lacking := slices.DeleteFunc(slices.Clone(v.servers), func(s *server) bool {
+			works := slices.Contains(l.sessions, s) && !l.at[s].Unused
+			return works || s.logins == nil || s.State != api.NodeUp
+		})
+		usesOthers := len(lacking) == 1 && slices.ContainsFunc(l.sessions, func(s *server) bool { return s != lacking[0] })
+		if usesOthers && !lacking[0].servedFor(PathGrace) {
+			groups = addTo(groups, nodeNames(lacking), l.host)
+		}
+	}
+	for _, g := range groups {
+		phrases = append(phrases, fmt.Sprintf("%s %s no working path through %s", hostNames(g.hosts), verb(g.hosts, "has", "have"), g.nodes))
+	}
+	return phrases
+}
+
 // Settled reports whether every server has served for so long that Gaps misses nothing.
 func (v *View) Settled() bool {
 	return !slices.ContainsFunc(v.servers, func(s *server) bool { return !s.servedFor(ConnectGrace) })

@@ -20,7 +20,7 @@ import (
 )
 
 // judge completes an overview with its problems, and marks the volumes without a schedule.
-func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume, conditions map[string]*api.Conditions, hosts *paths.View) {
+func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volume, conditions map[string]*api.Conditions, hosts *paths.View) health.Input {
 	state := a.opt.Catalog.State()
 	schedules := make(map[string][]string, len(state.Schedules))
 	names := make(map[string]string, len(volumes))
@@ -40,16 +40,19 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 			v.Lacks = append(v.Lacks, api.SafeguardSchedule)
 		}
 	}
-	a.opt.Health.Judge(health.Input{
+	in := health.Input{
 		Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo,
 		Conditions: conditions, Tokens: expiringTokens(&state), Budget: a.budget(), Paths: hosts,
-	})
+	}
+	a.opt.Health.Judge(in)
+	return in
 }
 
 // Health implements api.HealthService. Unlike Overview it is never old.
 func (a *Service) Health(ctx context.Context) (api.Health, error) {
-	o := a.BuildOverview(ctx)
-	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences, Reach: o.Reach}, ctx.Err()
+	in := a.survey(ctx)
+	o := in.Overview
+	return api.Health{Verdict: o.Verdict, Problems: o.Problems, Silences: o.Silences, Reach: o.Reach, Readiness: health.Readiness(in)}, ctx.Err()
 }
 
 // actOn finds an open problem that allows an action. It returns the UUIDs of its volumes by name,

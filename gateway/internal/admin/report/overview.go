@@ -37,7 +37,10 @@ func (a *Service) Overview(ctx context.Context) (api.Overview, error) {
 }
 
 // BuildOverview asks all nodes, without the cache of Overview.
-func (a *Service) BuildOverview(ctx context.Context) api.Overview {
+func (a *Service) BuildOverview(ctx context.Context) api.Overview { return *a.survey(ctx).Overview }
+
+// survey returns a new overview, with all that it was judged by.
+func (a *Service) survey(ctx context.Context) health.Input {
 	incomplete := a.opt.Fleet.Ready() != nil
 	cluster := a.opt.Cluster()
 	volumes, _ := a.opt.VolumeVerbs.Volumes(ctx) // it never fails
@@ -86,8 +89,7 @@ func (a *Service) BuildOverview(ctx context.Context) api.Overview {
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)
 	out.Events = all[max(0, len(all)-api.StatusEvents):]
 	out.RefusedLogins, out.Buckets = fleet.Gather(refusals, refusalFields).Items, combineBuckets(out.Nodes)
-	a.judge(&out, cluster, volumes, conditions, a.addPaths(&out, logins))
-	return out
+	return a.judge(&out, cluster, volumes, conditions, a.addPaths(&out, logins))
 }
 
 // addPaths adds to an overview which hosts depend on which nodes.
@@ -199,6 +201,9 @@ func summarize(v *api.Volume) api.VolumeSummary {
 	for _, r := range v.Replicas {
 		if r.InSync {
 			s.ReplicasInSync++
+		}
+		if r.Reconnecting {
+			s.ReplicasReconnecting++
 		}
 	}
 	return s

@@ -372,11 +372,11 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 		removed = *entry // the deletion overwrites it
 		s.Mirrors = slices.DeleteFunc(s.Mirrors, func(m catalog.Mirror) bool { return m.Name == name })
 		if s.Replacement(a.opt.Buckets.Main) != home {
-			return rules.Conflict("mirror %s has replaced the configured bucket: first set bucket.url to %s on every node, give each its credentials, and restart", name, home)
+			return rules.Conflict("mirror %s has replaced the configured bucket: first set bucket.url to %s on every node, give each its credentials, and %s", name, home, restartInTurn)
 		}
 		if removed.URL != a.opt.Buckets.Main && len(removed.AccessKey) > 0 && slices.ContainsFunc(s.Volumes, func(v catalog.Volume) bool { return v.Bucket == removed.URL }) {
-			return rules.Conflict("volumes live in mirror %s and need its credentials: first set bucket.url to %s on every node, give each its credentials, and restart; "+
-				"or move or delete the volumes", name, removed.URL)
+			return rules.Conflict("volumes live in mirror %s and need its credentials: first set bucket.url to %s on every node, give each its credentials, and %s; "+
+				"or move or delete the volumes", name, removed.URL, restartInTurn)
 		}
 		return nil
 	}); err != nil {
@@ -393,6 +393,8 @@ func (a *Service) RemoveMirror(ctx context.Context, name string) error {
 	return nil
 }
 
+const restartInTurn = `restart them, in a cluster each after "isergate cluster maintain NODE" has succeeded`
+
 // checkReconfigured refuses to remove a mirror that has become this node's bucket.url, while another node
 // has the old one, or the bucket works only with the mirror's keys.
 func (a *Service) checkReconfigured(ctx context.Context, name string) error {
@@ -403,7 +405,7 @@ func (a *Service) checkReconfigured(ctx context.Context, name string) error {
 	}
 	for _, n := range a.opt.BuildOverview(ctx).Nodes {
 		if n.Status == nil || cmp.Or(n.Status.Bucket.Configured, n.Status.Bucket.URL) != entry.URL {
-			return rules.Conflict("node %s is down or has another bucket.url: first set that to %s on every node, give each its credentials, and restart", cmp.Or(n.Name, n.ID), entry.URL)
+			return rules.Conflict("node %s is down or has another bucket.url: first set that to %s on every node, give each its credentials, and %s", cmp.Or(n.Name, n.ID), entry.URL, restartInTurn)
 		}
 	}
 	if len(entry.AccessKey) == 0 && entry.SSE == "" {
