@@ -5,11 +5,11 @@ import { EncryptionField, encryptionOf } from "./encryption";
 import { awaitsUpgrade, parseLabels } from "./fleet";
 import { Action, Field, Lines, Select, SizeField, sizeOf, type Progress, type Values } from "./form";
 import { bytes } from "./format";
-import { ExportImage } from "./images";
-import { DeleteVolume, Protect, Rename, Undelete } from "./jobs";
+import { DeleteVolume, Undelete } from "./jobs";
 import { usePoll } from "./live";
 import { DurabilityField, policyChange, PolicyFields } from "./policy";
 import { Revert } from "./revert";
+import { TakeSnapshot } from "./snapshots";
 import type { Overview, Volume } from "./types";
 import { Details, Notice, VolumeLink } from "./ui";
 
@@ -120,7 +120,8 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
     );
   return (
     <>
-      <Attach volume={v} />
+      <TakeSnapshot volume={v} />
+      {!awaitsUpgrade("revert", overview) && <Revert volume={v} />}
       <Action
         label="Resize"
         title={`Resize ${v.name}`}
@@ -128,11 +129,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
       >
         <SizeField label="New size" required hint={`Now ${bytes(v.size_bytes)}. A volume can only grow.`} />
       </Action>
-      {!awaitsUpgrade("revert", overview) && <Revert volume={v} />}
-      <Rename volume={v} />
-      <ExportImage name={v.name} size={v.size_bytes} />
-      <Protect volume={v} />
-      <DeleteVolume volume={v} />
+      <Attach volume={v} />
     </>
   );
 }

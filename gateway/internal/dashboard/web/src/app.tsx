@@ -29,24 +29,30 @@ import type { Overview } from "./types";
 import { Badge, Empty, Icon, Loaded, Notice, Site, Stale } from "./ui";
 import "./style.css";
 
-const sections = [
-  ["overview", "Overview"],
-  ["volumes", "Volumes"],
-  ["hosts", "Hosts"],
-  ["nodes", "Nodes"],
-  ["performance", "Performance"],
-  ["targets", "Targets"],
-  ["recovery", "Recovery"],
-  ["cost", "Cost"],
-  ["jobs", "Jobs"],
-  ["events", "Events"],
-  ["audit", "Audit log"],
-  ["settings", "Settings"],
-  ["administration", "Administration"],
-  ["runbook", "Runbook"],
-] as const;
+const menu = {
+  "": [["overview", "Overview"]],
+  Storage: [
+    ["volumes", "Volumes"],
+    ["hosts", "Hosts"],
+    ["targets", "Targets"],
+    ["recovery", "Recovery"],
+  ],
+  Monitoring: [
+    ["performance", "Performance"],
+    ["cost", "Cost"],
+    ["events", "Events"],
+    ["jobs", "Jobs"],
+    ["runbook", "Runbook"],
+  ],
+  Site: [
+    ["nodes", "Nodes"],
+    ["settings", "Settings"],
+    ["administration", "Administration"],
+    ["audit", "Audit log"],
+  ],
+} as const;
 const adminSections = ["audit", "settings", "administration"];
-const titles = new Map([...sections, ["restore", "Restore"]]);
+const titles = new Map<string, string>([...Object.values(menu).flat(), ["restore", "Restore"]]);
 
 interface Route {
   section: string;
@@ -129,7 +135,7 @@ function Frame({ login, route }: { login: Login; route: Route }) {
   const { data } = live;
   const stale = !!live.error;
   const found = data ? faults(data) : [];
-  const [menu, setMenu] = useState(false); // on a phone
+  const [menuOpen, setMenu] = useState(false); // on a phone
   const problemCount = found.length > 0 && (
     <Badge tone={stale ? "neutral" : toneOf(data?.verdict)}>{found.length}</Badge>
   );
@@ -143,24 +149,30 @@ function Frame({ login, route }: { login: Login; route: Route }) {
 
   return (
     <div class="frame">
-      <aside class={menu ? "open" : undefined}>
+      <aside class={menuOpen ? "open" : undefined}>
         <p class="brand">
           <img src="icon.svg" alt="" />
           isergate
         </p>
-        <button class="phone" aria-expanded={menu} onClick={() => setMenu(!menu)}>
+        <button class="phone" aria-expanded={menuOpen} onClick={() => setMenu(!menuOpen)}>
           Menu {problemCount}
         </button>
         <nav onClick={() => setMenu(false)}>
-          {sections
-            .filter(([id]) => !adminSections.includes(id) || login.role === "admin")
-            .map(([id, title]) => (
-              <a key={id} href={`#/${id}`} aria-current={id === route.section && "page"}>
-                <Icon name={id} />
-                {title}
-                {id === "overview" && problemCount}
-              </a>
-            ))}
+          {Object.entries(menu).map(([group, sections]) => (
+            <div key={group} role="group" aria-label={group || undefined}>
+              {group && <small aria-hidden="true">{group}</small>}
+              {sections.map(
+                ([id, title]) =>
+                  (!adminSections.includes(id) || login.role === "admin") && (
+                    <a key={id} href={`#/${id}`} aria-current={id === route.section && "page"}>
+                      <Icon name={id} />
+                      {title}
+                      {id === "overview" && problemCount}
+                    </a>
+                  ),
+              )}
+            </div>
+          ))}
         </nav>
         <div class="account">
           {data && (

@@ -119,7 +119,12 @@ export function Attach({ volume: v }: { volume: Volume }) {
   }
   const writers = v.mappings.filter((m) => !m.read_only).map(hostOfMapping);
   return (
-    <Action label="Attach" title={`Attach ${v.name}`} kind="primary" submit={submit}>
+    <Action
+      label="Attach"
+      title={`Attach ${v.name}`}
+      kind={v.mappings.length ? undefined : "primary"}
+      submit={submit}
+    >
       {writers.length > 0 && (
         <Notice>
           {writers.join(", ")} can already write to this volume. Two hosts that mount it will corrupt it,

@@ -1,5 +1,5 @@
 // Whether hosts can use a volume, apart from the problems of the nodes that hold it.
-import { sentence } from "./format";
+import { bytes, sentence } from "./format";
 import type { VolumeSummary } from "./types";
 
 const states: Record<string, string> = {
@@ -32,6 +32,8 @@ export function availability(v: VolumeSummary): Availability {
   const problem = code && title;
   if (v.trashed) return { title: "In the trash", severity: code ? severity : "", problem };
   if (v.stale) return { title: "Not reporting", severity: code ? severity : "", problem };
+  if (v.state === "importing")
+    return { title: `Importing, ${bytes(v.object_bytes)} uploaded`, severity: code ? severity : "", problem };
   const state = states[v.state] ?? sentence(v.state);
   const served = isOnline(v) || v.state === "degraded";
   const short = served && lacksCopies(v);

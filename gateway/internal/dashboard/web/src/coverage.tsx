@@ -2,7 +2,7 @@
 import { url } from "./api";
 import { number } from "./format";
 import type { Overview } from "./types";
-import { Tile } from "./ui";
+import { Card, Empty, Facts } from "./ui";
 
 const safeguards = {
   schedule: "On a schedule",
@@ -11,27 +11,26 @@ const safeguards = {
   mirror: "Mirrored",
 };
 
-export function Coverage({ overview }: { overview: Overview }) {
-  const volumes = overview.volumes.filter((v) => !v.trashed);
-  if (!volumes.length) return null;
-  return (
-    <div class="tiles">
-      {Object.entries(safeguards).map(([kind, label]) => {
-        const lacking = volumes.filter((v) => v.lacks?.includes(kind));
-        const link = (
+export function Coverage({ overview: { volumes } }: { overview: Overview }) {
+  const facts = Object.entries(safeguards).map(([kind, label]) => {
+    const lacking = volumes.filter((v) => v.lacks?.includes(kind));
+    return [
+      label,
+      <div class="inline coverage">
+        <span>
+          {number(volumes.length - lacking.length)} of {number(volumes.length)}
+        </span>
+        {lacking.length > 0 && (
           <a href={url`#/volumes?coverage=${kind}`}>
             {number(lacking.length)} without{lacking.some((v) => v.stale) && ", or not reporting"}
           </a>
-        );
-        return (
-          <Tile
-            key={kind}
-            label={label}
-            value={`${number(volumes.length - lacking.length)} of ${number(volumes.length)}`}
-            note={lacking.length ? link : "All volumes"}
-          />
-        );
-      })}
-    </div>
+        )}
+      </div>,
+    ];
+  });
+  return (
+    <Card title="Coverage">
+      {volumes.length ? <Facts of={Object.fromEntries(facts)} /> : <Empty>No volumes to protect.</Empty>}
+    </Card>
   );
 }

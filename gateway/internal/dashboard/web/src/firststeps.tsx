@@ -10,7 +10,7 @@ const fewVolumes = 3;
 
 export function FirstSteps({ overview: o }: { overview: Overview }) {
   const [hidden, setHidden] = useState(localStorage.getItem("first-steps") === "hidden");
-  const volumes = o.volumes.filter((v) => !v.trashed);
+  const { volumes } = o;
   const attached = volumes.find((v) => v.mappings.length > 0);
   const has = (safeguard: string) => volumes.some((v) => !v.lacks?.includes(safeguard));
   const steps = [

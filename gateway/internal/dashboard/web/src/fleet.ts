@@ -4,9 +4,11 @@ import { presetOf } from "./durability";
 import { sentence, shortID } from "./format";
 import type {
   HostLoad,
+  Load,
   Mapping,
   NodeOverview,
   Overview,
+  OverviewUpdate,
   Standby,
   StandbyVolume,
   VolumeBase,
@@ -22,6 +24,25 @@ export const iops = (l?: HostLoad) => (l ? l.read_iops + l.write_iops : 0);
 export const throughput = (l?: HostLoad) => (l ? l.read_bytes_per_second + l.write_bytes_per_second : 0);
 export const sum = <T>(rows: T[], of: (row: T) => number | undefined) =>
   rows.reduce((total, row) => total + (of(row) ?? 0), 0);
+
+/** The load of the volumes that report. Its latency is the mean of all their commands. */
+export function totalLoad(volumes: Pick<VolumeSummary, "load" | "stale">[]): Load {
+  const loads = volumes.flatMap((v) => (!v.stale && v.load) || []);
+  const total = (field: keyof Load) => sum(loads, (l) => l[field]);
+  return {
+    read_iops: total("read_iops"),
+    write_iops: total("write_iops"),
+    read_bytes_per_second: total("read_bytes_per_second"),
+    write_bytes_per_second: total("write_bytes_per_second"),
+    hit_bytes_per_second: total("hit_bytes_per_second"),
+    miss_bytes_per_second: total("miss_bytes_per_second"),
+    latency_seconds: sum(loads, (l) => l.latency_seconds * iops(l)) / (sum(loads, iops) || 1),
+  };
+}
+
+/** As in the charts and the metrics, this is a share of the bytes read from uploaded data. */
+export const hitRatio = ({ hit_bytes_per_second: hit = 0, miss_bytes_per_second: missed = 0 }: Load) =>
+  hit + missed > 0 ? hit / (hit + missed) : undefined;
 
 /** After a handover, a volume's loss is known once the standby has read its whole log without error. */
 export const lossIsKnown = (s: Standby, v: StandbyVolume) =>
@@ -116,6 +137,15 @@ export function sorted<T>(rows: T[], keys: SortKeys<T>, order: string): T[] {
   const [, key] = Object.entries(keys).find(([name]) => name === order.replace(/^-/, "")) ?? [];
   const sign = order.startsWith("-") ? -1 : 1;
   return key ? rows.toSorted((a, b) => sign * compare(key(a), key(b))) : rows;
+}
+
+/** Applies an event of the overview's stream, which lists only the volumes that changed. */
+export function applyUpdate(old: Overview | undefined, update: OverviewUpdate): Overview {
+  const known = old ? [...old.volumes, ...old.trashed] : [];
+  const byID = new Map([...known, ...update.volumes].map((v) => [v.uuid, v]));
+  for (const uuid of update.removed ?? []) byID.delete(uuid);
+  const all = sorted([...byID.values()], { name: (v) => v.name }, "name");
+  return { ...update, volumes: all.filter((v) => !v.trashed), trashed: all.filter((v) => v.trashed) };
 }
 
 const severities = ["ok", "notice", "warning", "critical"];

@@ -19,12 +19,22 @@ export const number = (n: number) => n.toLocaleString("en");
 export const compact = (n: number) =>
   n >= 1000 ? `${round(n / 1000)}k` : n < 10 ? String(Number(n.toFixed(1))) : String(Math.round(n));
 export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
+/** Rounds down, because the last misses decide the latency. */
+export const hitPercent = (ratio: number) => `${Math.floor(ratio * 1000 + 1e-6) / 10}%`;
 export const count = (n: number, noun: string) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
+export const entries = (n: number) => `${number(n)} ${n === 1 ? "entry" : "entries"}`;
 export const shortID = (id?: string) => id?.slice(0, 8) || "–";
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const readableURLs = (text: string) => text.replace(/%3A|%2F/g, decodeURIComponent);
 export const words = (name: string) => sentence(name.replaceAll("_", " "));
 export const clock = (time: string | number) => new Date(time).toTimeString().slice(0, 8);
+
+/** Names each bucket without the options of its URL, unless only those tell two of the urls apart. */
+export function bucketNames(urls: string[]) {
+  const short = (url: string) => url.replace(/\?.*/, "");
+  return (url: string) =>
+    urls.some((other) => other !== url && short(other) === short(url)) ? readableURLs(url) : short(url);
+}
 
 const day = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
 export const date = (time: string) => new Date(time).toLocaleDateString("en", { dateStyle: "medium" });

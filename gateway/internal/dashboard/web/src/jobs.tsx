@@ -17,7 +17,7 @@ export function Rename({ volume: v }: Props) {
       { name: v.uuid },
       { name: value("name").trim() },
     );
-    location.replace(url`#/volumes/${name}`);
+    location.replace(url`#/volumes/${name}/manage`);
   }
   return (
     <Action label="Rename" title={`Rename ${v.name}`} submit={submit}>

@@ -59,7 +59,7 @@ export const Limits = ({ volume: v }: { volume: Volume }) => (
       <Facts
         of={{
           IOPS: v.limits.max_iops ? number(v.limits.max_iops) : "Unlimited",
-          Bandwidth: v.limits.max_bytes_per_second
+          Throughput: v.limits.max_bytes_per_second
             ? `${bytes(v.limits.max_bytes_per_second)}/s`
             : "Unlimited",
           Burst: duration(v.limits.burst_seconds ?? 0),
@@ -67,7 +67,7 @@ export const Limits = ({ volume: v }: { volume: Volume }) => (
         }}
       />
     ) : (
-      <Empty>IOPS and bandwidth are unlimited.</Empty>
+      <Empty>IOPS and throughput are unlimited.</Empty>
     )}
   </Card>
 );

@@ -1,9 +1,9 @@
 // Hooks that keep data current, and say when it is not.
 import { useEffect, useState } from "preact/hooks";
 import { messageOf, parseReply, read, readTimeoutMs } from "./api";
-import { sorted } from "./fleet";
+import { applyUpdate } from "./fleet";
 import type { ReadRoute, Reply, WithParams } from "./routes";
-import type { Overview } from "./types";
+import type { Overview, OverviewUpdate } from "./types";
 
 /** Data together with an error is stale. Neither means loading. */
 export interface Live<T> {
@@ -59,13 +59,6 @@ export function usePoll<R extends ReadRoute>(
   return state.key === key ? state : {};
 }
 
-/** Applies an update event, which lists only the volumes that changed. */
-function merge(old: Overview | undefined, update: Overview): Overview {
-  const volumes = new Map([...(old?.volumes ?? []), ...update.volumes].map((v) => [v.uuid, v]));
-  for (const uuid of update.removed ?? []) volumes.delete(uuid);
-  return { ...update, volumes: sorted([...volumes.values()], { name: (v) => v.name }, "name") };
-}
-
 // Reads the event stream until it ends or stalls. EventSource cannot send the session header.
 async function follow(connection: AbortController, show: (o: Overview) => void) {
   const arm = () => setTimeout(() => connection.abort(), staleAfterMs);
@@ -79,7 +72,7 @@ async function follow(connection: AbortController, show: (o: Overview) => void) 
     const lines = (partial + decoder.decode(chunk, { stream: true })).split("\n");
     partial = lines.pop() ?? "";
     for (const line of lines.filter((l) => l.startsWith("data:"))) {
-      overview = merge(overview, JSON.parse(line.slice("data:".length)) as Overview);
+      overview = applyUpdate(overview, JSON.parse(line.slice("data:".length)) as OverviewUpdate);
       show(overview);
       clearTimeout(watchdog);
       watchdog = arm();

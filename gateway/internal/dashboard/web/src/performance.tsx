@@ -2,7 +2,7 @@
 import { useState } from "preact/hooks";
 import { url } from "./api";
 import { Chart, type Axis } from "./chart";
-import { bytes, compact, duration, percent, timestamp } from "./format";
+import { bytes, compact, duration, hitPercent, percent, timestamp } from "./format";
 import { usePoll } from "./live";
 import { EventTable } from "./pages/logs";
 import type { Charts, History, Sample } from "./types";
@@ -19,7 +19,7 @@ const periods = {
 const causes: Record<string, string> = {
   journal: "Journal",
   replication: "Replication",
-  s3: "S3",
+  s3: "Bucket",
   backpressure: "Back-pressure",
   other: "Network, CPU or cache disk",
 };
@@ -28,35 +28,43 @@ const minute = (seconds: number) => timestamp(new Date(seconds * 1000).toISOStri
 
 type Samples = Axis & { samples: Sample[] };
 
-const TrafficCharts = ({ period = "", ...props }: Samples & { period?: string }) => (
+const loadCharts = {
+  Latency: { series: { Read: "read_latency_seconds", Write: "write_latency_seconds" }, format: duration },
+  "Hit ratio": { series: { Read: "hit_ratio" }, format: hitPercent, max: 1 },
+  IOPS: { series: { Read: "read_iops", Write: "write_iops" }, format: compact },
+  Throughput: {
+    series: { Read: "read_bytes_per_second", Write: "write_bytes_per_second" },
+    format: (n: number) => `${bytes(n)}/s`,
+    binary: true,
+  },
+} as const;
+
+type LoadChart = keyof typeof loadCharts;
+
+const LoadCharts = ({
+  period = "",
+  only = Object.keys(loadCharts) as LoadChart[],
+  ...props
+}: Samples & { period?: string; only?: LoadChart[] }) => (
   <>
-    <Chart
-      title={`IOPS${period}`}
-      series={{ Read: "read_iops", Write: "write_iops" }}
-      format={compact}
-      {...props}
-    />
-    <Chart
-      title={`Throughput${period}`}
-      series={{ Read: "read_bytes_per_second", Write: "write_bytes_per_second" }}
-      format={(n) => `${bytes(n)}/s`}
-      binary
-      {...props}
-    />
+    {only.map((title) => (
+      <Chart key={title} title={title + period} {...loadCharts[title]} {...props} />
+    ))}
   </>
 );
 
-/** The site's last hour, for the overview. */
-export function RecentLoad() {
-  const { data: c, error } = usePoll("GET /v1/charts", { seconds: "3600" }, 15_000);
+/** The last hour of the site, or of a volume. */
+export function RecentLoad({ volume, only }: { volume?: string; only?: LoadChart[] }) {
+  const { data: c, error } = usePoll("GET /v1/charts", { volume, seconds: "3600" }, 15_000);
   const missing =
     c?.recording === false
       ? "Charts are kept once the upgrade is finalized."
       : "The chart of the last hour begins within two minutes.";
   return c?.points.length ? (
     <div class="columns">
-      <TrafficCharts
+      <LoadCharts
         period=", last hour"
+        only={only}
         samples={c.points}
         step={c.step_seconds}
         events={c.events}
@@ -69,19 +77,6 @@ export function RecentLoad() {
     </Card>
   );
 }
-
-const LoadCharts = (props: Samples) => (
-  <>
-    <TrafficCharts {...props} />
-    <Chart
-      title="Mean latency"
-      series={{ Read: "read_latency_seconds", Write: "write_latency_seconds" }}
-      format={duration}
-      {...props}
-    />
-    <Chart title="Cache hit ratio" series={{ Read: "hit_ratio" }} format={percent} max={1} {...props} />
-  </>
-);
 
 function Waits({ history: { waits: w } }: { history: History }) {
   const total = w.journal_seconds + w.replication_seconds + w.s3_seconds + w.backpressure_seconds;
@@ -97,7 +92,7 @@ function Waits({ history: { waits: w } }: { history: History }) {
         of={{
           Journal: share(w.journal_seconds),
           Replication: share(w.replication_seconds),
-          S3: share(w.s3_seconds),
+          Bucket: share(w.s3_seconds),
           "Back-pressure": share(w.backpressure_seconds),
         }}
       />
@@ -209,7 +204,7 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
                       {p.volume}
                     </a>
                   )),
-              "Served by": (p) => <NodeName id={p.node} />,
+              Owner: (p) => <NodeName id={p.node} />,
               Actions: (p) => (
                 <div class="actions">
                   <button onClick={() => zoom(p.start - margin, p.end + margin)}>Zoom in</button>
@@ -235,7 +230,7 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
           series={{
             Journal: "journal_wait",
             Replication: "replication_wait",
-            S3: "s3_wait",
+            Bucket: "s3_wait",
             "Back-pressure": "backpressure_wait",
             Limits: "limit_wait",
           }}
@@ -243,9 +238,9 @@ function Recorded({ charts: c, site, zoom }: { charts: Charts; site: boolean; zo
           {...shared}
         />
         <LoadCharts {...shared} />
-        <Chart title="Upload backlog" series={{ Peak: "dirty_bytes" }} format={bytes} binary {...shared} />
+        <Chart title="To upload" series={{ Peak: "dirty_bytes" }} format={bytes} binary {...shared} />
         <Chart
-          title="Space in the bucket"
+          title="Stored in the bucket"
           series={{ Stored: "stored_bytes" }}
           format={bytes}
           binary

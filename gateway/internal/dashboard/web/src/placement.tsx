@@ -24,11 +24,11 @@ function Move({ volume: v, overview: o }: Props) {
   return (
     <Action label="Move" title={`Move ${v.name}`} disabled={!nodes.length} submit={submit}>
       <Select
-        label="Serve it from"
+        label="New owner"
         name="node"
         initial={(nodes.find((n) => n.id !== v.owner) ?? nodes[0])?.id}
         options={Object.fromEntries(
-          nodes.map((n) => [n.id, n.id === v.owner ? `${n.name} (serves it now)` : n.name]),
+          nodes.map((n) => [n.id, n.id === v.owner ? `${n.name} (the owner now)` : n.name]),
         )}
       />
       <p>
@@ -65,7 +65,7 @@ export function Copies({ volume: v, overview: o }: Props) {
           empty="No node holds this volume yet."
           columns={{
             Node: (r) => nodeName(o, r.node),
-            Role: (r) => (r.node === v.owner ? "Serves it" : node(r.node)?.witness ? "Witness" : "Copy"),
+            Role: (r) => (r.node === v.owner ? "Owner" : node(r.node)?.witness ? "Witness" : "Copy"),
             Status: (r) =>
               node(r.node)?.condition === "down" ? (
                 <Status tone="warning" title="Node down" />

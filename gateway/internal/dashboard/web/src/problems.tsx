@@ -147,6 +147,11 @@ function Entry(props: Props & { problem: Problem }) {
                 Settings
               </a>
             )}
+            {p.code === "bucket_damaged" && first && (
+              <a class="button" href={url`#/volumes/${props.volume ?? first}/manage`}>
+                Manage
+              </a>
+            )}
             {p.code === "job_failing" && (
               <a class="button" href="#/jobs">
                 Jobs

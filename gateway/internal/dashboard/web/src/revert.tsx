@@ -73,26 +73,27 @@ function PastTime({
   );
 }
 
-function StateFields({ volume: v, at }: { volume: Volume; at: number }) {
+function StateFields({ volume: v, at, snapshot = "" }: { volume: Volume; at: number; snapshot?: string }) {
   const snapshots = useSnapshots(v);
-  const [chosen, choose] = useState("");
+  const [chosen, choose] = useState(snapshot);
   const start = v.history?.start;
   return (
     <Loaded from={snapshots}>
       {(all) => (
         <>
-          {!start && (
+          {!start && !snapshot && (
             <Notice tone="info">This volume has no history, so it can return only to a snapshot.</Notice>
           )}
           <Select
             label="Return to"
             name="snapshot"
+            initial={snapshot}
             required={!start}
             onChange={choose}
             options={[
               ["", start ? "A point in time" : "Choose a snapshot"],
               ...usable(all)
-                .slice(0, listedSnapshots)
+                .filter((s, i) => i < listedSnapshots || s.name === snapshot)
                 .map((s): [string, string] => [s.name, `${timestamp(s.created)}: ${s.name}`]),
             ]}
           />
@@ -103,8 +104,16 @@ function StateFields({ volume: v, at }: { volume: Volume; at: number }) {
   );
 }
 
-/** The initial time is at, or else the end of the history. */
-export function Revert({ volume: v, at: selected }: { volume: Volume; at?: number }) {
+/** The initial state is the snapshot, the time at, or else the end of the history. */
+export function Revert({
+  volume: v,
+  at: selected,
+  snapshot,
+}: {
+  volume: Volume;
+  at?: number;
+  snapshot?: string;
+}) {
   const at = selected ?? (v.history?.start ? Date.parse(v.history.end) : 0);
   async function submit(value: Values, { show }: Progress) {
     if (!value("snapshot") && !value("at")) throw new Error("choose a time or a snapshot");
@@ -121,7 +130,7 @@ export function Revert({ volume: v, at: selected }: { volume: Volume; at?: numbe
   }
   return (
     <Action label="Revert" title={`Revert ${v.name} to an earlier state`} submit={submit}>
-      <StateFields volume={v} at={at} />
+      <StateFields volume={v} at={at} snapshot={snapshot} />
       <p>
         The volume keeps its hosts and settings. A snapshot saves its present content, so you can undo this.
       </p>

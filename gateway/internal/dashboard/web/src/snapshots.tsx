@@ -1,13 +1,15 @@
 // A volume's snapshots, and what can be done with them.
-import { useState } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
 import { MapDisk, Unmap } from "./actions";
 import { call, url } from "./api";
+import { awaitsUpgrade } from "./fleet";
 import { Action, Field, mayChange, SizeField, sizeOf, type Values } from "./form";
 import { bytes, count, number, timestamp } from "./format";
 import { ExportImage } from "./images";
 import { usePoll } from "./live";
+import { Revert } from "./revert";
 import type { Snapshot, Volume } from "./types";
-import { Badge, Card, contains, Loaded, Search, Status, Table, VolumeLink } from "./ui";
+import { Badge, Card, contains, Loaded, Search, Site, Status, Table, VolumeLink } from "./ui";
 
 /** The gateway files its own snapshots under names that no schedule can have. */
 const purposes = new Map([
@@ -27,17 +29,23 @@ export const GroupField = ({ initial }: { initial: string[] }) => (
 
 export const groupOf = (value: Values) => value("volumes").match(/[^\s,]+/g) ?? [];
 
-const TakeSnapshot = ({ volume }: { volume: string }) => (
-  <Action
-    label="Take snapshot"
-    submit={(value) =>
-      call("POST /v1/group-snapshots", {}, { name: value("name").trim(), volumes: groupOf(value) })
-    }
-  >
-    <Field label="Name" name="name" required />
-    <GroupField initial={[volume]} />
-  </Action>
-);
+export function TakeSnapshot({ volume: v }: { volume: Volume }) {
+  async function submit(value: Values) {
+    await call("POST /v1/group-snapshots", {}, { name: value("name").trim(), volumes: groupOf(value) });
+    location.hash = url`/volumes/${v.name}/protection`;
+  }
+  return (
+    <Action
+      label="Snapshot"
+      title={`Take a snapshot of ${v.name}`}
+      kind={v.mappings.length ? "primary" : undefined}
+      submit={submit}
+    >
+      <Field label="Name" name="name" required />
+      <GroupField initial={[v.name]} />
+    </Action>
+  );
+}
 
 const Flatten = ({ volume: v }: { volume: Volume }) => (
   <Action
@@ -50,7 +58,8 @@ const Flatten = ({ volume: v }: { volume: Volume }) => (
   </Action>
 );
 
-function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: boolean }) {
+function SnapshotActions({ snapshot: s, volume: v }: { snapshot: Snapshot; volume: Volume }) {
+  const mayRevert = !awaitsUpgrade("revert", useContext(Site));
   const name = `${s.volume}@${s.name}`;
   async function clone(value: Values) {
     const request = { snapshot: s.uuid, name: value("name").trim(), size_bytes: sizeOf(value) };
@@ -65,16 +74,20 @@ function SnapshotActions({ snapshot: s, mapped }: { snapshot: Snapshot; mapped: 
       </Action>
       {s.mappings[0] ? <Unmap {...s.mappings[0]} volume={name} /> : <MapDisk name={name} />}
       <ExportImage name={name} size={s.size_bytes} />
-      <Action
-        label="Roll back"
-        title={`Roll back to ${name}`}
-        kind="danger"
-        confirm={s.volume}
-        submit={() => call("POST /v1/volumes/{name}/rollback", { name: s.volume }, { snapshot: s.uuid })}
-      >
-        <p>Writes since {timestamp(s.created)} are discarded. All snapshots are kept.</p>
-        {mapped && <p>This volume is mapped. Unmap it first.</p>}
-      </Action>
+      {mayRevert ? (
+        !s.damage && <Revert volume={v} snapshot={s.name} />
+      ) : (
+        <Action
+          label="Roll back"
+          title={`Roll back to ${name}`}
+          kind="danger"
+          confirm={s.volume}
+          submit={() => call("POST /v1/volumes/{name}/rollback", { name: s.volume }, { snapshot: s.uuid })}
+        >
+          <p>Writes since {timestamp(s.created)} are discarded. All snapshots are kept.</p>
+          {v.mappings.length > 0 && <p>This volume is mapped. Unmap it first.</p>}
+        </Action>
+      )}
       <Action
         label="Delete"
         title={`Delete ${name}`}
@@ -139,7 +152,6 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
             <Search label="Filter snapshots" value={query} onInput={setQuery} />
           )}
           {v.origin && <Flatten volume={v} />}
-          <TakeSnapshot volume={v.name} />
         </>
       }
     >
@@ -154,7 +166,7 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
             empty={
               query
                 ? "No snapshot matches the filter."
-                : "No snapshots. Take one to clone the volume or to roll it back later."
+                : "No snapshots. Take one to clone the volume or to revert it later."
             }
             columns={{
               Name: (s) => (
@@ -185,12 +197,7 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
               Changes: (s) => !s.deleted && <button onClick={() => compare(s.uuid)}>Show</button>,
               Actions:
                 mayChange() &&
-                ((s) =>
-                  s.deleted ? (
-                    "Kept for its clones"
-                  ) : (
-                    <SnapshotActions snapshot={s} mapped={v.mappings.length > 0} />
-                  )),
+                ((s) => (s.deleted ? "Kept for its clones" : <SnapshotActions snapshot={s} volume={v} />)),
             }}
           />
         )}

@@ -3,6 +3,9 @@ import type * as api from "../generated/schema";
 
 export type * from "../generated/schema";
 
+/** Pages get the trash apart from the volumes, so that none counts or lists it by mistake. */
+export type Overview = api.Overview & { trashed: api.VolumeSummary[] };
+export type OverviewUpdate = api.Overview;
 export type VolumeBase = api.Volume | api.VolumeSummary;
 export type BucketCost = api.VolumeCost | api.MirrorCost | api.JobCost | api.CostFigures;
 export type Gathered<T> = Omit<api.GatheredEvent, "items"> & { items: T[] };

@@ -104,15 +104,22 @@ export const Card = ({
   </section>
 );
 
-export function Tile(props: { label: string; value: string; note: Children; tone?: Tone }) {
-  const { value, note, tone } = useContext(Stale)
-    ? { value: "Unknown", note: `Last seen: ${props.value}`, tone: "neutral" }
+export function Tile(props: {
+  label: string;
+  value: string;
+  note: Children;
+  remark?: Children;
+  tone?: Tone;
+}) {
+  const { value, note, remark, tone } = useContext(Stale)
+    ? { value: "Unknown", note: `Last seen: ${props.value}`, remark: null, tone: "neutral" }
     : props;
   return (
     <section class={`card tile ${tone ?? ""}`}>
       <h2>{props.label}</h2>
       <strong>{value}</strong>
       <small>{note}</small>
+      {remark && <small>{remark}</small>}
     </section>
   );
 }
@@ -137,6 +144,15 @@ export const Details = ({ title = "Details", children }: { title?: string; child
     <summary>{title}</summary>
     <div>{children}</div>
   </details>
+);
+
+/** The button that shows or hides the rest of a page. */
+export const Fold = ({ open, set, what }: { open: boolean; set: (open: boolean) => void; what: string }) => (
+  <p>
+    <button aria-expanded={open} onClick={() => set(!open)}>
+      {open ? "Hide" : "Show"} {what}
+    </button>
+  </p>
 );
 
 export const Meter = ({ ratio, warn, children }: { ratio: number; warn?: boolean; children: Children }) => (

@@ -7,7 +7,7 @@ async function findSlowPeriod(state: string) {
   await see(".verdict");
   await visit("volumes/db");
   await tab("Performance");
-  await see("tr", new RegExp(`\\d sS3 \\(\\d+%\\)${await ask("former-owner")}`));
+  await see("tr", new RegExp(`\\d sBucket \\(\\d+%\\)${await ask("former-owner")}`));
   await page.getByRole("img", { name: /^Peak latency, peak [\d.]+ s, \d+ event/ }).waitFor();
   await inspect(`charts-${state}`);
 }
@@ -25,10 +25,10 @@ async function afterRestart() {
   await findSlowPeriod("restart");
   await press("Zoom in");
   await see(".periods b");
-  await see("tr", /S3 \(/);
+  await see("tr", /Bucket \(/);
   await press("30 days");
   await see("[aria-pressed=true]", "30 days");
-  await see("tr", /S3 \(/);
+  await see("tr", /Bucket \(/);
 }
 
 async function wholeSite() {
@@ -47,7 +47,7 @@ async function wholeSite() {
   await find("td[data-label='Slowest volume'] a", "db").press("Enter");
   await see("h1", "db");
   await see(".periods b"); // the link keeps the period
-  await see("tr", /S3 \(/);
+  await see("tr", /Bucket \(/);
   await visit("runbook");
   assert.doesNotMatch(await page.innerText("main"), /`|\*\*|\]\(|\|--/, "Markdown that is not rendered");
   await inspect("runbook");

@@ -75,6 +75,7 @@ async function provision() {
   await act("Resize", { "New size": "500" });
   await tab("Summary");
   await see("dd", "500 GiB");
+  await tab("Manage");
   await act("Collect garbage", {});
   await see("dd", /[1-9]\d* PUT/);
   await visit("targets");
@@ -101,10 +102,10 @@ async function provision() {
 
 async function useImage() {
   const buffer = Buffer.alloc(2 ** 21, "image");
-  const show = async () => ({
-    naa: await find("dd", /^6024953/).innerText(),
-    bucket: await find("dd", /^s3:/).innerText(),
-  });
+  async function show() {
+    await tab("Manage");
+    return { naa: await find("dd", /^6024953/).innerText(), bucket: await find("dd", /^s3:/).innerText() };
+  }
   await visit("volumes");
   await press("Import image");
   await fill({ Name: "golden" });
@@ -142,9 +143,9 @@ async function useImage() {
 
 async function useSnapshots() {
   await visit("volumes/db01");
+  await tab("Manage");
   const bucket = await find("dd", /^s3:/).innerText();
-  await tab("Protection");
-  await act("Take snapshot", { Name: "before-upgrade", Volumes: "db01, scratch" });
+  await act("Snapshot", { Name: "before-upgrade", Volumes: "db01, scratch" });
   await see("tr", /before-upgrade.*in a group/);
   await press("Show");
   await see("td", "Written");
@@ -183,7 +184,11 @@ async function useSnapshots() {
   await visit("volumes/scratch");
   await ask("isergate volume delete trial --purge");
   await tab("Protection");
-  await actOn("before-upgrade", "Roll back", { "Type scratch to confirm": "scratch" });
+  await find("tr", "before-upgrade").getByRole("button", { name: "Revert" }).press("Enter");
+  assert.equal(await page.locator("dialog select").inputValue(), "before-upgrade");
+  await start();
+  await see("dialog [role=alert]", /scratch (now|already) has its content/);
+  await close();
   await visit("targets");
   await see("td", "db01@before-upgrade");
   const drilled = "scratch@before-upgrade";
@@ -192,14 +197,22 @@ async function useSnapshots() {
   await visit("volumes/scratch");
   await tab("Protection");
   await actOn("before-upgrade", "Delete", { "Type before-upgrade to confirm": "before-upgrade" });
-  await see(".empty", "No snapshots. Take one");
+  await gone("td", "before-upgrade");
   await visit("events");
-  await see("tr", /scratch was rolled back/);
+  await see("tr", /scratch@before-upgrade was deleted/);
 }
 
 async function observe() {
   await ask("label db01");
   await visit("volumes/db01");
+  await see(".tile", /^Latency[\d.]+ .?sMean at [1-9]/);
+  assert.deepEqual(await page.locator(".heading button").allInnerTexts(), [
+    "Snapshot",
+    "Revert",
+    "Resize",
+    "Attach",
+  ]);
+  await tab("Manage");
   await see("dd", markup);
   await tab("Access");
   await see("td", markup); // the initiator's alias
@@ -209,6 +222,8 @@ async function observe() {
   await see(".chart canvas");
   await inspect("volume", "phone");
   await tour("healthy");
+  await see(".tile", /^Latency[\d.]+ .?sMean at [1-9]/);
+  await see(".tile", /^Hit ratio[\d.]+%/);
   await see(".steps li", "DoneConnect a host");
   await press("Hide");
   await gone(".steps");
@@ -300,9 +315,9 @@ async function moveAndMaintain() {
   await visit("volumes/db01");
   await press("Move");
   const node = await page.locator("dialog option:checked").textContent();
-  assert(node && !node.includes("serves it now"));
+  assert(node && !node.includes("the owner now"));
   await submit();
-  await see("tr", `${node}Serves it`);
+  await see("tr", `${node}Owner`);
   await see(".footnote", `Kept on ${node}`);
   assert.equal(await ask("owner db01"), node);
 
@@ -342,6 +357,7 @@ async function maintain() {
   await submit();
   await see("dd", /^Offsite/);
   assert.doesNotMatch(await page.innerText("main"), /epoch|LSN|watermark|contract|destage/i);
+  await tab("Manage");
   await unfold("Details");
   await see(".pipeline li", "Quorumack");
   await see(".pipeline li", "Objectflush");

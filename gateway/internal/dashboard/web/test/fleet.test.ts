@@ -5,9 +5,13 @@ import { availability } from "../src/availability";
 import { groupJobs, oldest, sortJobs } from "../src/background";
 import { runBatch } from "../src/batch";
 import { bursts } from "../src/bursts";
+import { isChanged, needsAttention } from "../src/changes";
 import {
+  applyUpdate,
   choices,
   filterVolumes,
+  hitRatio,
+  totalLoad,
   labelsOf,
   parseLabels,
   replacementProgress,
@@ -15,9 +19,10 @@ import {
   unknownLosses,
   volumeKeys,
 } from "../src/fleet";
+import { bucketNames, hitPercent } from "../src/format";
 import { connection } from "../src/paths";
 import { hostOf, joinCommands } from "../src/shell";
-import type { Job, Overview, Standby, VolumeSummary } from "../src/types";
+import type { Job, Load, Overview, Setting, Standby, VolumeSummary } from "../src/types";
 
 const fleet = {
   member: true,
@@ -136,7 +141,10 @@ test("a volume's availability is apart from its nodes' problems", () => {
   assert.equal(status("warning", "too_few_copies", { replicas: 2 }), "Online; warning; too_few_copies");
   assert.equal(status("critical", "node_down", { stale: true }), "Not reporting; critical; node_down");
   assert.equal(status("critical", "no_quorum", { state: "standby" }), "Offline; critical; no_quorum");
-  assert.equal(status("ok", undefined, { state: "importing" }), "Importing");
+  assert.equal(
+    status("ok", undefined, { state: "importing", object_bytes: 24 << 20 }),
+    "Importing, 24 MiB uploaded",
+  );
 });
 
 test("a replacement is complete only with the new node's vote and copies", () => {
@@ -245,4 +253,69 @@ test("a failover takes a row for each kind of event, not for each volume", () =>
     bursts(events).map((b) => `${b.type} ${b.volumes.length} ${b.nodes.length}`),
     ["down 0 1", "down 0 1", "taken 1 1", "taken 100 2", "met 100 2", "taken 1 1"],
   );
+});
+
+test("the site's latency is weighted by commands, and its hit ratio by bytes", () => {
+  const load = (read_iops: number, latency_seconds: number, hit?: number, missed?: number): Load => ({
+    read_iops,
+    write_iops: 0,
+    read_bytes_per_second: 0,
+    write_bytes_per_second: 0,
+    latency_seconds,
+    hit_bytes_per_second: hit,
+    miss_bytes_per_second: missed,
+  });
+  const total = totalLoad([
+    { load: load(30, 1, 900) },
+    { load: load(10, 5, undefined, 100) },
+    { load: load(1000, 9, 0, 5000), stale: true },
+    {},
+  ]);
+  assert.deepEqual([total.read_iops, total.latency_seconds, hitRatio(total)], [40, 2, 0.9]);
+  assert.deepEqual([0.29, 0.9996, 1].map(hitPercent), ["29%", "99.9%", "100%"]);
+  assert.equal(hitRatio(load(1, 1, undefined, 100)), 0);
+  assert.deepEqual([totalLoad([]).latency_seconds, hitRatio(totalLoad([]))], [0, undefined]);
+});
+
+test("the trash stays apart from the volumes through updates", () => {
+  let overview: Overview | undefined;
+  function update(volumes: object[], removed?: string[]) {
+    overview = applyUpdate(overview, { volumes, removed } as Overview);
+    return [overview.volumes, overview.trashed].map((list) => list.map((v) => v.uuid).join());
+  }
+  assert.deepEqual(
+    update([
+      { uuid: "a", name: "a" },
+      { uuid: "b", name: "b", trashed: true },
+    ]),
+    ["a", "b"],
+  );
+  assert.deepEqual(update([{ uuid: "a", name: "a", trashed: true }]), ["", "a,b"]);
+  assert.deepEqual(update([{ uuid: "b", name: "b" }], ["a"]), ["b", ""]);
+});
+
+test("settings that differ, wait for a restart or were changed come first", () => {
+  function kind(access: string, ...values: object[]) {
+    const setting = { access, values } as Setting;
+    return needsAttention(setting) ? "attention" : isChanged(setting) ? "changed" : "other";
+  }
+  const [one, two] = [
+    { words: "1", source: "default" },
+    { words: "2", source: "file" },
+  ];
+  assert.equal(kind("admin", one), "other");
+  assert.equal(kind("admin", two), "changed");
+  assert.equal(kind("admin", one, { ...one, source: "file" }), "changed");
+  assert.equal(kind("admin", one, two), "attention");
+  assert.equal(kind("admin", { ...one, until_restart: "2" }), "attention");
+  assert.equal(kind("file", one, two), "other");
+});
+
+test("a bucket's name has its options only if another bucket has the same path", () => {
+  const urls = ["s3://a/x?endpoint=http%3A%2F%2F1", "s3://a/x?endpoint=http%3A%2F%2F2", "s3://b/x?region=r"];
+  assert.deepEqual(urls.map(bucketNames([...urls, ...urls])), [
+    "s3://a/x?endpoint=http://1",
+    "s3://a/x?endpoint=http://2",
+    "s3://b/x",
+  ]);
 });

@@ -58,6 +58,7 @@ async function grantAccess() {
 
 async function changeVolume() {
   await visit("volumes/a");
+  await tab("Manage");
   expectErrors(/status of 404/); // a poll may use the old name
   await act("Rename", { "New name": "web1" });
   await see("dd", "Master key");
@@ -69,6 +70,7 @@ async function changeVolume() {
   await gone("dd", "old=1");
   await act("Pin");
   await act("Protect");
+  await tab("Summary");
   await press("Change durability");
   await unfold("More options");
   await fill({ "Recovery point in seconds": "180" });
@@ -78,6 +80,7 @@ async function changeVolume() {
   assert.deepEqual([v.labels, v.cache?.mode, v.protected], [{ team: "web", note: markup }, "pinned", true]);
 
   await ask(`write-and-corrupt ${target} web1`);
+  await tab("Manage");
   await press("Verify");
   await start();
   await see("dialog [role=alert]", "Missing or corrupt: 1 object");
@@ -104,6 +107,7 @@ async function revertAndUndo(disk: string) {
   };
   const taken = new Date((await api<Snapshot>("volumes/past/snapshots/step0")).created);
   const local = new Date(taken.getTime() - taken.getTimezoneOffset() * 60_000).toISOString();
+  await tab("Manage");
   await act("Protect");
   await ask(`hold ${disk}`);
   await press("Revert");
@@ -169,12 +173,17 @@ async function serveHost() {
 
   await ask("isergate volume create logs --size 1MiB");
   await visit("volumes/logs");
+  await see(".heading .primary", "Attach");
   await press("Attach");
   await choose("Host", "app2");
   await start();
   await see("dialog pre", /"\$1" .* '?logs/);
   await close();
   assert.equal(await disks(), "2");
+  await see(".heading .primary", "Snapshot");
+  await press("Attach");
+  await see("dialog [role=alert]", "app2 can already write to this volume");
+  await close();
   await pressIn("Hosts", "Connect");
   await see("dialog pre", /"\$1" .* '?logs/);
   await close();
@@ -198,7 +207,7 @@ async function restoreToATime() {
   for (const [i, writes] of [1, 6, 2].entries()) {
     await ask(`write ${disk} past ${writes}`);
     await page.waitForTimeout(1100); // the timeline resolves seconds
-    if (i < 2) await act("Take snapshot", { Name: `step${i}` });
+    if (i < 2) await act("Snapshot", { Name: `step${i}` });
   }
   await page.getByLabel("Time in the history").press("Home");
   await page.getByLabel("Time in the history").press("ArrowRight");
@@ -243,6 +252,7 @@ async function keepSnapshots() {
   await see(".tile", /Estimate for 30 days.*USD/);
   await see("tr", "web1");
   await see("td[data-label=Job]", /^upload/);
+  assert.doesNotMatch(await page.innerText("main"), /standby|%2F/);
   await see("section", /Misses by read cache size.*read cache/);
   await inspect("cost");
 }
@@ -339,12 +349,21 @@ async function restore() {
 }
 
 async function useTrash() {
+  const before = (await api<Volume[]>("volumes")).length;
   await visit("volumes/db1");
+  await tab("Manage");
   await press("Delete");
   await choose("Objects in the bucket", "trash");
   await fill({ "Type db1 to confirm": "db1" });
   expectErrors(/status of 404/); // a poll may overlap the deletion
   await submit();
+  await see("summary", "Trash: 1 entry");
+  await see(".totals", new RegExp(`^${before - 1} volumes`));
+  await gone("td", "db1");
+  await visit("overview");
+  await see(".tile", `Volumes online${before - 1} of ${before - 1}`);
+  await visit("volumes");
+  await find("summary", "Trash").press("Enter");
   await find("tr", "In the trash").getByRole("link").press("Enter");
   await act("Undelete");
   await see("h1", /^db1$/);

@@ -80,7 +80,7 @@ async function labelAll() {
 
 async function protectSome() {
   await visit("overview");
-  await find(".tile", "On a schedule")
+  await find(".facts > div", "On a schedule")
     .getByRole("link", { name: `${all} without` })
     .press("Enter");
   await act("Add schedule", {
@@ -95,7 +95,7 @@ async function protectSome() {
   await see("td[data-label=Lacks]", "snapshot, history, mirror, schedule");
   await inspect(`${total}-unprotected`);
   await visit("volumes/postgres-000");
-  for (const name of ["Performance", "Access", "Protection"]) {
+  for (const name of ["Summary", "Manage", "Performance", "Access", "Protection"]) {
     await tab(name);
     await inspect(`${total}-tab-${name.toLowerCase()}`);
   }
@@ -114,7 +114,7 @@ async function surviveFaults() {
   await visit("overview");
   await ask("stop-s3");
   await see("[data-code=bucket_unreachable]");
-  await see(".tile", "BucketUnreachable");
+  await see(".card > header", "BucketUnreachable");
   assert((await page.locator(".problem").count()) < 8, "one cause is one problem");
   await tour("outage", "overview", "jobs", "volumes/vm-001", "volumes");
   await visit("overview");

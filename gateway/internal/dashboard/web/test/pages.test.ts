@@ -86,8 +86,11 @@ async function pageFailsToRender() {
 
 async function jobs() {
   await find("nav a", "Jobs").press("Enter");
-  await see("h2", /^Healthy: \d+ job/);
+  await see(".empty", "No job is failing or waiting");
+  assert.equal(await page.locator("tr").count(), 0);
   await inspect("jobs");
+  await press("Show \\d+ healthy jobs");
+  await see("h2", /^Healthy: \d+ job/);
 }
 
 /** Twelve jobs for each of 200 volumes on three nodes. */
@@ -122,6 +125,8 @@ async function jobsOfALargeSite() {
   const json = { items: [...manyJobs, failing], unreachable: [{ node: "node-3", error: "timeout" }] };
   await page.route("**/v1/jobs", (route) => route.fulfill({ json }));
   await page.reload();
+  await cards("Failing or waiting: 1 job");
+  await press("Show 2,400 healthy jobs");
   await cards("Failing or waiting: 1 job", "Healthy: 2,400 jobs");
   await see("[role=alert]", "This list is incomplete");
   await see("tbody tr:first-child", /tombstone-expiry.*https:\/\/s3.*node-1FailingOn demandMar.*Mar/);

@@ -10,6 +10,7 @@ import {
   inspect,
   markup,
   page,
+  press,
   run,
   see,
   start,
@@ -19,6 +20,7 @@ import {
 const row = (key: string) => page.locator("tr", { has: page.getByText(key, { exact: true }) });
 
 async function change(key: string, value: string) {
+  await fill({ Filter: key });
   await row(key).getByRole("button").press("Enter");
   await fill({ Value: value });
   await start();
@@ -29,6 +31,12 @@ async function changePrice() {
   await see(".frame h1");
   await visit("settings");
   await see("tr", /deletion_delay.*7 days.*Site/);
+  assert.deepEqual(await page.locator("h2").allTextContents(), ["Changed"]);
+  assert.equal(await row("cost.egress_per_gib").count(), 0);
+  await inspect("settings-changed");
+  await press("Show \\d+ other settings");
+  await see("h2", "Prices");
+  await press("Hide \\d+ other settings");
   expectErrors(/400/);
   await change("cost.egress_per_gib", markup);
   await see("dialog", "is not a number");
@@ -45,7 +53,8 @@ async function changeWithRestart() {
   await change("cache.read_cache", "300MiB");
   await see("dialog", "until a restart of gw1, gw2, gw3");
   await close();
-  await see("tr", "Restart needed");
+  await fill({ Filter: "" });
+  await see(".card:first-of-type", /^Needs a restart.*Restart needed/);
   await inspect("settings");
   await visit("overview");
   await find("[data-code=restart_pending] a", "Settings").press("Enter");
@@ -56,6 +65,8 @@ async function changeWithRestart() {
 }
 
 async function guardedSetting() {
+  await fill({ Filter: "" });
+  await row("webhook.url").waitFor();
   assert.doesNotMatch(await page.innerText("main"), /secret-path/);
   await row("deletion_delay").getByRole("button").press("Enter");
   await see("dialog", "isergate config set deletion_delay=7d");

@@ -1,7 +1,7 @@
 // The estimated cost of the buckets.
 import { useState } from "preact/hooks";
 import { sorted, sum, type SortKeys } from "../fleet";
-import { bytes, count, duration, number, sentence } from "../format";
+import { bucketNames, bytes, count, duration, hitPercent, number, readableURLs, sentence } from "../format";
 import { usePoll } from "../live";
 import type { BucketCost, CacheSizing, Cost, VolumeCost } from "../types";
 import { Card, contains, Facts, Heading, Incomplete, Loaded, Search, Table, Tile, VolumeLink } from "../ui";
@@ -46,7 +46,7 @@ function ReadCache({ sizing, currency }: { sizing: CacheSizing; currency: string
             rows={sizing.sizes}
             id={(s) => String(s.factor)}
             empty=""
-            figures={["Per node", "Miss ratio", "Requests", "Downloaded", "Total"]}
+            figures={["Per node", "Hit ratio", "Requests", "Egress", "Total"]}
             columns={{
               "Read cache": (s) => (
                 <>
@@ -55,9 +55,9 @@ function ReadCache({ sizing, currency }: { sizing: CacheSizing; currency: string
                 </>
               ),
               "Per node": (s) => (s.cache_bytes ? bytes(s.cache_bytes) : "–"),
-              "Miss ratio": (s) => `${(100 * s.miss_ratio).toFixed(1)}%`,
+              "Hit ratio": (s) => hitPercent(1 - s.miss_ratio),
               Requests: (s) => number(s.get_requests),
-              Downloaded: (s) => bytes(s.egress_bytes),
+              Egress: (s) => bytes(s.egress_bytes),
               Total: (s) => <b>{amount(s.total)}</b>,
             }}
           />
@@ -75,6 +75,8 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
   const [order, set] = useState("-Total");
   const { prices, volumes, mirrors = [] } = cost;
   const jobs = (cost.jobs ?? []).filter((j) => j.stored_bytes + requests(j) > 0);
+  const ownBuckets = new Set(jobs.filter((j) => !j.mirror).map((j) => j.bucket));
+  const nameOf = bucketNames([...jobs, ...(cost.stores ?? [])].map((x) => x.bucket));
   const all = [...volumes, ...mirrors, ...(cost.unassigned ? [cost.unassigned] : [])];
   const stored = bytes(sum(all, (v) => v.stored_bytes));
   const versions = sum(jobs, (j) => (j.job === "versions" ? j.stored_bytes : 0));
@@ -99,35 +101,9 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
       </div>
       <div class="muted">
         {cost.notes.map((note) => (
-          <p key={note}>{sentence(note)}</p>
+          <p key={note}>{sentence(readableURLs(note))}</p>
         ))}
       </div>
-      {jobs.length > 0 && (
-        <Card title={`Jobs, in ${prices.currency} for 30 days`}>
-          <Table
-            rows={jobs}
-            id={(j) => `${j.bucket} ${j.job}`}
-            size={15}
-            empty=""
-            figures={[...Object.keys(figures), "One-time"]}
-            columns={{
-              Job: (j) => (
-                <>
-                  {j.job}
-                  <small>{j.mirror ? `Mirror ${j.mirror}` : j.bucket}</small>
-                </>
-              ),
-              ...figures,
-              "One-time": (j) => amount(j.once ?? 0),
-            }}
-          />
-          <p class="footnote">
-            One-time work, such as a verification or a first copy, is part of the total for 30 days after it
-            ran. It is not extrapolated.
-          </p>
-        </Card>
-      )}
-      {cost.read_cache && <ReadCache sizing={cost.read_cache} currency={prices.currency} />}
       <Card title={`Volumes, in ${prices.currency} for 30 days`}>
         <Table
           rows={sorted(
@@ -162,6 +138,32 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
           </p>
         )}
       </Card>
+      {cost.read_cache && <ReadCache sizing={cost.read_cache} currency={prices.currency} />}
+      {jobs.length > 0 && (
+        <Card title={`Jobs, in ${prices.currency} for 30 days`}>
+          <Table
+            rows={jobs}
+            id={(j) => `${j.bucket} ${j.job}`}
+            size={15}
+            empty=""
+            figures={[...Object.keys(figures), "One-time"]}
+            columns={{
+              Job: (j) => (
+                <>
+                  {j.job}
+                  <small>{j.mirror ? `Mirror ${j.mirror}` : ownBuckets.size > 1 && nameOf(j.bucket)}</small>
+                </>
+              ),
+              ...figures,
+              "One-time": (j) => amount(j.once ?? 0),
+            }}
+          />
+          <p class="footnote">
+            One-time work, such as a verification or a first copy, is part of the total for 30 days after it
+            ran. It is not extrapolated.
+          </p>
+        </Card>
+      )}
       {mirrors.length > 0 && (
         <Card title={`Mirrors, in ${prices.currency} for 30 days`}>
           <Table
@@ -192,7 +194,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
         )}
         {cost.stores?.map((s) => (
           <p key={s.bucket} class="footnote">
-            Bucket {s.bucket}: {s.text}
+            Bucket {nameOf(s.bucket)}: {s.text}
           </p>
         ))}
         <p class="footnote">The prices in the configuration's cost section prevail over the built-in ones.</p>

@@ -10,6 +10,7 @@ import {
   Card,
   contains,
   Empty,
+  Fold,
   Heading,
   Incomplete,
   Loaded,
@@ -112,6 +113,7 @@ function JobCard({
 export function JobsPage({ name, overview }: { name?: string; overview: Overview }) {
   const list = usePoll("GET /v1/jobs");
   const [query, setQuery] = useState("");
+  const [unfolded, unfold] = useState(false);
   const all = useMemo(() => sortJobs(list.data?.items ?? []), [list.data]);
   const textOf = (job: Job) => [
     job.name,
@@ -122,6 +124,8 @@ export function JobsPage({ name, overview }: { name?: string; overview: Overview
     job.error,
   ];
   const jobs = all.filter((job) => (!name || job.name === name) && contains(textOf(job), query));
+  const [healthy, unhealthy] = [jobs.filter(isHealthy), jobs.filter((job) => !isHealthy(job))];
+  const searching = !!(name || query);
   const shared = { grouped: !name, view: `${name} ${query}` };
   return (
     <>
@@ -137,9 +141,20 @@ export function JobsPage({ name, overview }: { name?: string; overview: Overview
         {(gathered) => (
           <>
             <Incomplete list={gathered} />
-            <JobCard title="Failing or waiting" jobs={jobs.filter((job) => !isHealthy(job))} {...shared} />
-            <JobCard title="Healthy" jobs={jobs.filter(isHealthy)} {...shared} />
-            {!jobs.length && <Empty>No jobs to show.</Empty>}
+            <JobCard title="Failing or waiting" jobs={unhealthy} {...shared} />
+            {!searching && !unhealthy.length && (
+              <Card>
+                <Empty>
+                  No job is failing or waiting
+                  {gathered.unreachable.length > 0 && " on the nodes that answered"}.
+                </Empty>
+              </Card>
+            )}
+            {!searching && healthy.length > 0 && (
+              <Fold open={unfolded} set={unfold} what={count(healthy.length, "healthy job")} />
+            )}
+            {(searching || unfolded) && <JobCard title="Healthy" jobs={healthy} {...shared} />}
+            {searching && !jobs.length && <Empty>No job matches.</Empty>}
           </>
         )}
       </Loaded>

@@ -89,9 +89,7 @@ function NodeCard(props: Props) {
             `${compact(sum(owned, (v) => iops(v.load)))} IOPS, ${bytes(sum(owned, (v) => throughput(v.load)))}/s`,
           Sessions: n.status?.sessions,
           "Only path of": n.cuts_off && hostNames(n.cuts_off),
-          "Write cache": n.capacity && (
-            <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />
-          ),
+          Journal: n.capacity && <Usage used={n.capacity.dirty_bytes} total={n.capacity.journal_bytes} />,
           "Read cache": n.witness
             ? null
             : n.capacity && (

@@ -1,121 +1,105 @@
-import type { ComponentChildren } from "preact";
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
 import { isOnline, lacksCopies } from "../availability";
 import { Coverage } from "../coverage";
 import { FirstSteps } from "../firststeps";
-import { iops, nodeName, sorted, sum, throughput, volumeKeys } from "../fleet";
-import { bytes, clock, compact, count, duration, number, words } from "../format";
+import { nodeName, sorted, sum, totalLoad, volumeKeys } from "../fleet";
+import { bytes, count, duration, entries, number, timestamp, words } from "../format";
+import { HitRatioTile, LatencyTile } from "../load";
 import { SiteMirrors } from "../mirrors";
 import { RecentLoad } from "../performance";
 import { Problems, toneOf, Verdict } from "../problems";
 import { Silence, Silences } from "../silences";
 import { standbyRole, StandbySite } from "../standby";
 import type { Load, Operation, Overview } from "../types";
-import { Card, Heading, Meter, Notice, Table, Tile } from "../ui";
+import { Badge, Card, Facts, Heading, Meter, Notice, Status, Table, Tile, VolumeLink } from "../ui";
 import { RecentEvents } from "./logs";
 import { VolumeTable } from "./volumes";
 
-/** The problems follow the first row, so that a long list does not hide whether volumes are served. */
-function Tiles({ overview: o, children }: { overview: Overview; children: ComponentChildren }) {
-  // A tile takes its colour from the worst of the problems that it illustrates.
-  function tone(...codes: string[]) {
-    const worst = o.problems.find((p) => codes.includes(p.code));
-    return worst && toneOf(worst.severity);
-  }
-  const known = o.volumes.filter((v) => !v.stale);
-  const missing = o.volumes.length - known.length;
+/** A figure takes its colour from the worst of the problems that it illustrates. */
+function toneFor(o: Overview, ...codes: string[]) {
+  const worst = o.problems.find((p) => codes.includes(p.code));
+  return worst && toneOf(worst.severity);
+}
+
+const notReporting = (o: Overview) => o.volumes.filter((v) => v.stale).length;
+const busyVolumes = (o: Overview) => o.volumes.filter((v) => v.load && !v.stale);
+
+function Tiles({ overview: o }: { overview: Overview }) {
   const online = o.volumes.filter(isOnline);
   const short = online.filter(lacksCopies).length;
   const down = o.nodes.filter((n) => n.condition === "down" || n.condition === "unknown");
   const maintained = o.nodes.filter((n) => n.maintenance_until);
+  const partial = notReporting(o) > 0 && `Without ${count(notReporting(o), "volume")} not reporting`;
+  const load = totalLoad(o.volumes);
+  function worst(label: string, field: keyof Load) {
+    const [first, second] = sorted(busyVolumes(o), { field: (v) => v.load?.[field] ?? 0 }, "-field");
+    return second && first?.load?.[field] ? (
+      <>
+        {label}: <VolumeLink name={first.name} />
+      </>
+    ) : null;
+  }
+  return (
+    <div class="tiles">
+      <Tile
+        label="Volumes online"
+        value={`${number(online.length)} of ${number(o.volumes.length)}`}
+        note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
+        tone={toneFor(o, "contract_unmet", "volume_not_served", "no_quorum")}
+      />
+      <Tile
+        label="Nodes up"
+        value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
+        note={
+          down.length
+            ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
+            : o.member
+              ? maintained.length
+                ? `In maintenance: ${maintained.map((n) => n.name).join(", ")}`
+                : "All in contact"
+              : "Standalone"
+        }
+        tone={toneFor(o, "node_down", "no_quorum")}
+      />
+      <LatencyTile load={load} remark={partial || worst("Slowest", "latency_seconds")} />
+      <HitRatioTile load={load} remark={partial || worst("Most misses", "miss_bytes_per_second")} />
+    </div>
+  );
+}
+
+function BucketStatus({ bucket }: { bucket?: Overview["buckets"][number] }) {
+  if (bucket?.error) return <Status tone="critical" title="Unreachable" />;
+  if (bucket?.full_since) return <Status tone="critical" title="Full" />;
+  return bucket?.last_contact ? <Status tone="ok" title="Reachable" /> : <Badge>Unknown</Badge>;
+}
+
+function Bucket({ overview: o }: { overview: Overview }) {
+  const known = o.volumes.filter((v) => !v.stale);
   const fullIn = Math.min(...known.map((v) => v.full_in_seconds ?? Infinity));
   const first = known.find((v) => v.full_in_seconds === fullIn);
   const bucket = o.buckets.find((b) => b.error || b.full_since) ?? o.buckets.find((b) => b.configured);
-  const unknown = missing > 0 && { value: "Unknown", note: `${count(missing, "volume")} not reporting` };
-  const partial = missing > 0 && { note: `Without ${count(missing, "volume")} not reporting` };
-  const load = (field: keyof Load) => sum(known, (v) => v.load?.[field]);
+  const unknown = notReporting(o) > 0 && `Unknown: ${count(notReporting(o), "volume")} not reporting`;
+  const lag = duration(Math.max(0, ...known.map((v) => v.rpo_seconds)));
+  const stored = `${unknown ? "At least " : ""}${bytes(sum([...known, ...o.trashed], (v) => v.stored_bytes))}`;
   return (
-    <>
-      <div class="tiles">
-        <Tile
-          label="Volumes online"
-          value={`${number(online.length)} of ${number(o.volumes.length)}`}
-          note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
-          tone={tone("contract_unmet", "volume_not_served", "no_quorum")}
-        />
-        <Tile
-          label="Nodes up"
-          value={`${o.nodes.length - down.length} of ${o.nodes.length}`}
-          note={
-            down.length
-              ? `${words(down[0]?.condition ?? "")}: ${down.map((n) => nodeName(o, n.id)).join(", ")}`
-              : o.member
-                ? maintained.length
-                  ? `In maintenance: ${maintained.map((n) => n.name).join(", ")}`
-                  : "All in contact"
-                : "Standalone"
-          }
-          tone={tone("node_down", "no_quorum")}
-        />
-        <Tile
-          label="Bucket behind by"
-          value={duration(Math.max(0, ...known.map((v) => v.rpo_seconds)))}
-          note={`${bytes(sum(known, (v) => v.dirty_bytes))} to upload`}
-          tone={tone("uploads_behind", "recovery_point_missed", "bucket_unreachable", "bucket_full")}
-          {...unknown}
-        />
-        <Tile
-          label="Cache full in"
-          value={first ? duration(fullIn) : bucket?.error ? "Unknown" : "Not filling"}
-          note={
-            first
-              ? `${first.name} fills first`
-              : bucket?.error
-                ? "No estimate yet"
-                : "At the recent write rate"
-          }
-          tone={first && tone("uploads_behind", "bucket_unreachable", "bucket_full")}
-          {...(!first && unknown)}
-        />
-      </div>
-      {children}
-      <RecentLoad />
-      <div class="tiles">
-        <Tile
-          label="IOPS"
-          value={compact(sum(known, (v) => iops(v.load)))}
-          note={`${compact(load("read_iops"))} read, ${compact(load("write_iops"))} write`}
-          {...partial}
-        />
-        <Tile
-          label="Throughput"
-          value={`${bytes(sum(known, (v) => throughput(v.load)))}/s`}
-          note={`${bytes(load("read_bytes_per_second"))}/s read, ${bytes(load("write_bytes_per_second"))}/s write`}
-          {...partial}
-        />
-        <Tile
-          label="Stored in the bucket"
-          value={bytes(sum(known, (v) => v.stored_bytes))}
-          note={`${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`}
-          {...partial}
-        />
-        <Tile
-          label="Bucket"
-          value={
-            bucket?.error
-              ? "Unreachable"
-              : bucket?.full_since
-                ? "Full"
-                : bucket?.last_contact
-                  ? "Reachable"
-                  : "Unknown"
-          }
-          note={bucket?.last_contact ? `Last contact at ${clock(bucket.last_contact)}` : "No contact yet"}
-          tone={tone("bucket_unreachable", "bucket_full")}
-        />
-      </div>
-    </>
+    <Card title="Bucket" actions={<BucketStatus bucket={bucket} />}>
+      <Facts
+        of={{
+          "Upload lag": unknown || `${lag}, with ${bytes(sum(known, (v) => v.dirty_bytes))} to upload`,
+          "Journal full in": first ? (
+            <>
+              {duration(fullIn)}, first for <VolumeLink name={first.name} />
+            </>
+          ) : (
+            unknown || (bucket?.error ? "No estimate yet" : "Not filling")
+          ),
+          Stored: `${stored}, for ${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`,
+          Trash: o.trashed.length ? <a href="#/volumes">{entries(o.trashed.length)}</a> : null,
+          "Last contact": bucket?.last_contact ? timestamp(bucket.last_contact) : "None yet",
+        }}
+      />
+    </Card>
   );
 }
 
@@ -143,7 +127,6 @@ export const UnknownStatePage = ({ overview }: { overview: Overview }) => (
 
 export function OverviewPage({ overview: o }: { overview: Overview }) {
   const role = standbyRole(o);
-  const busy = o.volumes.filter((v) => v.load && !v.stale);
   return (
     <>
       <Heading title="Overview">
@@ -154,13 +137,16 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
         overview={o}
         otherwise={`${role === "following" ? "Standby site; serves " : ""}${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
       />
-      <Tiles overview={o}>
-        <Problems overview={o} />
-        <Silences overview={o} />
-        {(!role || role === "publishing") && <FirstSteps overview={o} />}
-        {role && role !== "publishing" && <StandbySite />}
-      </Tiles>
-      <Coverage overview={o} />
+      <Tiles overview={o} />
+      <Problems overview={o} />
+      <Silences overview={o} />
+      {(!role || role === "publishing") && <FirstSteps overview={o} />}
+      {role && role !== "publishing" && <StandbySite />}
+      <RecentLoad />
+      <div class="columns">
+        <Bucket overview={o} />
+        <Coverage overview={o} />
+      </div>
       <SiteMirrors overview={o} />
       {role === "publishing" && <StandbySite />}
       <RefusedLogins list={o.refused_logins} />
@@ -182,7 +168,7 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
       <Card title="Busiest volumes" actions={<a href="#/volumes?sort=-IOPS">All volumes</a>}>
         <VolumeTable
           overview={o}
-          volumes={sorted(busy, volumeKeys(o), "-IOPS").slice(0, 5)}
+          volumes={sorted(busyVolumes(o), volumeKeys(o), "-IOPS").slice(0, 5)}
           empty="All volumes are idle."
         />
       </Card>

@@ -10,7 +10,7 @@ import { Card, contains, Empty, Heading, Notice, Search, Table } from "../ui";
 
 function Choices({ list, overview: o }: { list: RestoreVolume[]; overview: Overview }) {
   const [query, setQuery] = useState("");
-  const here = new Map(o.volumes.map((v) => [v.uuid, v.state]));
+  const here = new Map([...o.volumes, ...o.trashed].map((v) => [v.uuid, v.state]));
   const rows = list
     .map((r) => ({ ...r, uuid: r.volume, name: r.as ?? r.volume }))
     .filter((r) => (here.get(r.uuid) ?? "fenced") === "fenced" && contains([r.name, r.uuid], query));

@@ -1,12 +1,13 @@
 // The settings of the site and of its nodes.
 import { useState } from "preact/hooks";
 import { call } from "../api";
-import { Action, Dialog, Field, isAdmin, Select, type Progress } from "../form";
-import { sentence } from "../format";
+import { isChanged, needsAttention } from "../changes";
+import { Dialog, Field, isAdmin, Select, type Progress } from "../form";
+import { count, sentence } from "../format";
 import { usePoll } from "../live";
 import { quote } from "../shell";
 import type { ChangeSettings, Setting, SettingOnNodes, Settings } from "../types";
-import { Badge, Card, Commands, contains, Empty, Heading, Loaded, Notice, Search, Table } from "../ui";
+import { Badge, Card, Commands, contains, Empty, Fold, Heading, Loaded, Notice, Search, Table } from "../ui";
 
 /** Each card takes the keys that no earlier one has. */
 const cards: [string, RegExp][] = [
@@ -18,8 +19,13 @@ const cards: [string, RegExp][] = [
   ["Other settings", /./],
 ];
 const nodeCard = "In each node's file";
-const cardOf = (s: Setting) =>
-  s.access === "file" ? nodeCard : cards.find(([, keys]) => keys.test(s.key))?.[0];
+const [attentionCard, changedCard] = ["Needs a restart or differs between nodes", "Changed"];
+
+function cardOf(s: Setting) {
+  if (needsAttention(s)) return attentionCard;
+  if (isChanged(s)) return changedCard;
+  return s.access === "file" ? nodeCard : cards.find(([, keys]) => keys.test(s.key))?.[0];
+}
 
 const isOfInterest = (s: Setting) => s.access !== "file" || s.values.some((v) => v.value);
 const sources: Record<string, string> = { site: "Site", file: "Node's file", flag: "Command line" };
@@ -62,8 +68,14 @@ async function change(request: ChangeSettings, { show }: Progress) {
   );
 }
 
-const Change = ({ setting: s }: { setting: Setting }) => (
-  <Action
+interface DialogProps {
+  setting: Setting;
+  onClose: () => void;
+}
+
+const Change = ({ setting: s, onClose }: DialogProps) => (
+  <Dialog
+    onClose={onClose}
     label="Change"
     title={`Change ${s.key}`}
     submit={(value, progress) => {
@@ -87,7 +99,7 @@ const Change = ({ setting: s }: { setting: Setting }) => (
       name="force"
       options={{ "": "Refuse it", yes: "Accept it (--force)" }}
     />
-  </Action>
+  </Dialog>
 );
 
 function commandFor(s: Setting) {
@@ -96,25 +108,25 @@ function commandFor(s: Setting) {
   return `isergate config set ${s.key}=${s.key === "webhook.url" ? "URL" : quote(present(s) || "VALUE")}`;
 }
 
-function ShowCommand({ setting }: { setting: Setting }) {
-  const [open, setOpen] = useState(false);
-  return (
-    <>
-      <button onClick={() => setOpen(true)}>Show command</button>
-      {open && (
-        <Dialog label={`Change ${setting.key}`} onClose={() => setOpen(false)}>
-          <p>
-            A stolen login must not be able to change this setting. Run this as root on any one node, with the
-            new value:
-          </p>
-          <Commands text={commandFor(setting)} />
-        </Dialog>
-      )}
-    </>
-  );
-}
+const ShowCommand = ({ setting, onClose }: DialogProps) => (
+  <Dialog label={`Change ${setting.key}`} onClose={onClose}>
+    <p>
+      A stolen login must not be able to change this setting. Run this as root on any one node, with the new
+      value:
+    </p>
+    <Commands text={commandFor(setting)} />
+  </Dialog>
+);
 
-const SettingsCard = ({ title, settings }: { title: string; settings: Setting[] }) =>
+const SettingsCard = ({
+  title,
+  settings,
+  edit,
+}: {
+  title: string;
+  settings: Setting[];
+  edit: (s: Setting) => void;
+}) =>
   settings.length > 0 && (
     <Card title={title}>
       <div class="settings">
@@ -132,7 +144,10 @@ const SettingsCard = ({ title, settings }: { title: string; settings: Setting[] 
             "Value and source": (s) => <Values of={s} />,
             Actions:
               title !== nodeCard &&
-              ((s) => (s.access === "admin" ? <Change setting={s} /> : <ShowCommand setting={s} />)),
+              ((s) =>
+                s.access !== "file" && (
+                  <button onClick={() => edit(s)}>{s.access === "admin" ? "Change" : "Show command"}</button>
+                )),
           }}
         />
       </div>
@@ -141,21 +156,37 @@ const SettingsCard = ({ title, settings }: { title: string; settings: Setting[] 
 
 function SettingsList({ query }: { query: string }) {
   const list = usePoll("GET /v1/settings");
+  const [unfolded, unfold] = useState(false);
+  // The dialog outlasts the row, which a change moves to another card.
+  const [edited, edit] = useState<Setting>();
+  const Editor = edited?.access === "admin" ? Change : ShowCommand;
   const matches = (s: Setting) =>
     contains([s.key, s.summary, ...s.values.flatMap((v) => [v.words, v.source])], query);
+  const settings = list.data?.items.filter((s) => isOfInterest(s) && matches(s)) ?? [];
+  const others = settings.filter((s) => !needsAttention(s) && !isChanged(s)).length;
+  const card = (title: string) => (
+    <SettingsCard
+      key={title}
+      title={title}
+      settings={settings.filter((s) => cardOf(s) === title)}
+      edit={edit}
+    />
+  );
   return (
     <Loaded from={list}>
       {(all) => (
         <>
           <Unreachable of={all} />
-          {[...cards.map(([title]) => title), nodeCard].map((title) => (
-            <SettingsCard
-              key={title}
-              title={title}
-              settings={all.items.filter((s) => cardOf(s) === title && isOfInterest(s) && matches(s))}
-            />
-          ))}
-          {!all.items.some(matches) && <Empty>No setting matches.</Empty>}
+          {[attentionCard, changedCard].map(card)}
+          {!query && others === settings.length && (
+            <Card>
+              <Empty>No setting of the site differs from its default.</Empty>
+            </Card>
+          )}
+          {!query && <Fold open={unfolded} set={unfold} what={count(others, "other setting")} />}
+          {(query || unfolded) && [...cards.map(([title]) => title), nodeCard].map(card)}
+          {!settings.length && <Empty>No setting matches.</Empty>}
+          {edited && <Editor setting={edited} onClose={() => edit(undefined)} />}
         </>
       )}
     </Loaded>

@@ -1,14 +1,16 @@
 import { MapDisk, Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
 import { ConnectHost, Detach } from "../attach";
-import { hostOfMapping, labelsOf } from "../fleet";
-import { bytes, readableURLs, sentence, timestamp } from "../format";
+import { hostOfMapping, labelsOf, totalLoad } from "../fleet";
+import { bytes, number, readableURLs, sentence, timestamp } from "../format";
 import { VolumeHistory } from "../history";
-import { ChangeLabels, ClearReservations, Pin } from "../jobs";
+import { ExportImage } from "../images";
+import { ChangeLabels, ClearReservations, DeleteVolume, Pin, Protect, Rename } from "../jobs";
 import { Limits } from "../limits";
 import { usePoll } from "../live";
+import { LoadTiles } from "../load";
 import { VolumeMirrors } from "../mirrors";
-import { Performance } from "../performance";
+import { Performance, RecentLoad } from "../performance";
 import { Copies } from "../placement";
 import { Durability } from "../policy";
 import { Problems, VolumeStatus } from "../problems";
@@ -52,21 +54,44 @@ const Hosts = ({ volume: v }: { volume: Volume }) => (
 function Summary({ volume: v, overview: o }: { volume: Volume; overview: Overview }) {
   return (
     <>
-      <div class="columns">
+      {!v.trash && v.state !== "importing" && (
+        <>
+          <LoadTiles load={totalLoad(o.volumes.filter((s) => s.uuid === v.uuid))} />
+          <RecentLoad volume={v.name} only={["IOPS", "Latency"]} />
+        </>
+      )}
+      <div class="columns filled">
         <Hosts volume={v} />
-        <Durability volume={v} overview={o} />
-        {o.member && <Copies volume={v} overview={o} />}
-        <Card title="Space" actions={<Pin volume={v} />}>
+        <Card title="Space">
           <Facts
             of={{
               Size: bytes(v.size_bytes),
-              "In the read cache": bytes(v.cache?.resident_bytes ?? 0),
-              Pinned: v.cache?.pin_error ?? (v.cache?.mode === "pinned" ? "Yes" : "No"),
+              Stored: v.storage.measured ? bytes(v.storage.stored_bytes) : "Not measured yet",
+              Snapshots: <a href={url`#/volumes/${v.name}/protection`}>{number(v.snapshots.count)}</a>,
             }}
           />
         </Card>
-        <Storage volume={v} />
-        <Card title="Identity" actions={<ChangeLabels volume={v} />}>
+        <Durability volume={v} overview={o} />
+        {o.member && <Copies volume={v} overview={o} />}
+      </div>
+    </>
+  );
+}
+
+/** What is rarely read or changed. */
+function Manage({ volume: v, overview: o }: { volume: Volume; overview: Overview }) {
+  return (
+    <>
+      <div class="columns">
+        <Card
+          title="Identity"
+          actions={
+            <>
+              {!v.trash && <Rename volume={v} />}
+              <ChangeLabels volume={v} />
+            </>
+          }
+        >
           <Facts
             of={{
               UUID: <code>{v.uuid}</code>,
@@ -76,8 +101,31 @@ function Summary({ volume: v, overview: o }: { volume: Volume; overview: Overvie
             }}
           />
         </Card>
+        <Storage volume={v} />
+        <Card title="Read cache" actions={<Pin volume={v} />}>
+          <Facts
+            of={{
+              Cached: bytes(v.cache?.resident_bytes ?? 0),
+              Pinned: v.cache?.pin_error ?? (v.cache?.mode === "pinned" ? "Yes" : "No"),
+            }}
+          />
+        </Card>
         <Limits volume={v} />
       </div>
+      {!v.trash && (
+        <Card
+          title="Export and deletion"
+          actions={
+            <>
+              <ExportImage name={v.name} size={v.size_bytes} />
+              <Protect volume={v} />
+              <DeleteVolume volume={v} />
+            </>
+          }
+        >
+          <Facts of={{ Protected: v.protected ? "Yes: deletion is refused" : "No" }} />
+        </Card>
+      )}
       <Internals volume={v} member={o.member} />
     </>
   );
@@ -144,7 +192,7 @@ function Protection({ volume: v }: { volume: Volume }) {
   );
 }
 
-const tabs = ["summary", "performance", "protection", "access"];
+const tabs = ["summary", "performance", "protection", "access", "manage"];
 
 export function VolumePage({
   name,
@@ -160,7 +208,7 @@ export function VolumePage({
   const tab = tabs.find((t) => t === wanted) ?? "summary";
   const volume = usePoll("GET /v1/volumes/{name}", { name }, 2_000);
   const trash = volume.data?.trash;
-  const summary = o.volumes.find((v) => v.name === name);
+  const summary = [...o.volumes, ...o.trashed].find((v) => v.name === name);
   // "standby" is another node's view, given when the owner does not answer.
   const error =
     volume.error ??
@@ -186,6 +234,9 @@ export function VolumePage({
           {trash.held_by && ` Held by: ${trash.held_by}.`}
         </Notice>
       )}
+      {volume.data?.state === "importing" && volume.data.reason && (
+        <Notice tone="info">{sentence(volume.data.reason)}</Notice>
+      )}
       <div class="tabs" role="navigation" aria-label="Volume">
         {tabs.map((t) => (
           <a key={t} href={url`#/volumes/${name}/${t}`} aria-current={t === tab && "page"}>
@@ -202,6 +253,7 @@ export function VolumePage({
               {tab === "summary" && <Summary volume={v} overview={o} />}
               {tab === "protection" && <Protection volume={v} />}
               {tab === "access" && <Access volume={v} />}
+              {tab === "manage" && <Manage volume={v} overview={o} />}
             </>
           )}
         </Loaded>

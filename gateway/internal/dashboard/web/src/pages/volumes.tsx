@@ -24,6 +24,7 @@ import { bytes, compact, count, duration, number, sentence } from "../format";
 import { ImportImage } from "../images";
 import { VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
+import { Trash } from "../trash";
 import type { Overview, VolumeSummary } from "../types";
 import { Card, Heading, Icon, Table, VolumeLink, type Sorting } from "../ui";
 
@@ -175,6 +176,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
   const keys = volumeKeys(o);
   const order = view.get("sort") ?? "-Status";
   const volumes = sorted(filterVolumes(o, view), keys, order);
+  const trashed = filterVolumes({ ...o, volumes: o.trashed }, view);
   const selection = useSelection(volumes);
   const firstOrder = (column: string) =>
     ["Name", "Host", "Durability", "Owner"].includes(column) ? column : `-${column}`;
@@ -257,6 +259,7 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           empty="No volume matches the filters."
         />
       </Card>
+      <Trash overview={o} matching={trashed} initiallyOpen={view.has("problem") && trashed.length > 0} />
     </>
   );
 }
