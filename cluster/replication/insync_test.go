@@ -40,3 +40,25 @@ func TestReplicaThatKeepsLeavingWaitsLonger(t *testing.T) {
 		t.Errorf("the replica returned after %v s, want %v", waits, want)
 	}
 }
+
+// A replica restarts faster than the cluster decides on the owner's proposal to drop it.
+func TestProgressShowsAPendingRemoval(t *testing.T) {
+	s := new(scenario)
+	s.start(0)
+	s.settle()
+	owner := s.nodes[0]
+	leaving := func() bool { return slices.ContainsFunc(owner.Progress(), func(p Progress) bool { return p.Leaving }) }
+	if leaving() {
+		t.Fatalf("before the restart: %+v", owner.Progress())
+	}
+	owner.Disconnected(simID(2))
+	owner.Absent(simID(2))
+	owner.Tick(s.now + time.Millisecond)
+	owner.Connected(simID(2))
+	if !leaving() {
+		t.Fatalf("while the proposal is in flight: %+v", owner.Progress())
+	}
+	if s.settle(); leaving() {
+		t.Errorf("after the decision: %+v", owner.Progress())
+	}
+}

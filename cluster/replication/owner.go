@@ -222,6 +222,7 @@ type Progress struct {
 	Streaming bool // it takes records
 	InSync    bool
 	Missing   bool // it does not count for Copies, even if the in-sync set names it
+	Leaving   bool // a proposal to drop it from the in-sync set may still take effect
 }
 
 // Progress returns how far the other replicas are; nil unless this node is the owner.
@@ -231,7 +232,10 @@ func (n *Node) Progress() []Progress {
 	}
 	all := make([]Progress, len(n.owner.peers))
 	for i, p := range n.owner.peers {
-		all[i] = Progress{p.id, p.acked, p.streaming, slices.Contains(n.cfg.InSync, Member{p.id, p.inc}), n.missing(&p)}
+		self, proposed := Member{p.id, p.inc}, n.owner.change.set
+		inSync := slices.Contains(n.cfg.InSync, self)
+		leaving := inSync && proposed != nil && !slices.Contains(proposed, self)
+		all[i] = Progress{p.id, p.acked, p.streaming, inSync, n.missing(&p), leaving}
 	}
 	return all
 }

@@ -127,8 +127,8 @@ type VolumeSummary struct {
 	Health   VolumeHealth `json:"health,omitzero"`
 	Survives Survival     `json:"survives,omitzero"`
 
-	// ReplicasReconnecting counts the replicas to which the owner has no connection, in sync or not.
-	ReplicasReconnecting int `json:"replicas_reconnecting,omitempty"`
+	// ReplicasLagging counts the replicas with Replica.Lagging. ReplicasInSync may still include them.
+	ReplicasLagging int `json:"replicas_lagging,omitempty"`
 }
 
 // Report is one node's part of an Overview.

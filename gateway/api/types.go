@@ -153,8 +153,9 @@ type Replica struct {
 	Node   string `json:"node"`
 	InSync bool   `json:"in_sync"` // it is online, and has everything that was acknowledged at quorum
 	LSN    uint64 `json:"lsn"`     // it has synced everything up to here, as far as the node that is asked knows
-	// Reconnecting means that the owner has no connection to it. Only the owner reports that.
-	Reconnecting bool `json:"reconnecting,omitempty"`
+	// Lagging means that the owner has no connection to it, or is dropping it from the in-sync set.
+	// Only the owner reports that.
+	Lagging bool `json:"lagging,omitempty"`
 }
 
 // Portal is one address at which initiators connect.

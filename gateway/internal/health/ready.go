@@ -79,7 +79,7 @@ func (e *evaluation) awaitedCopies() (pending []string) {
 		case s.State == "deleting", s.State == "importing", state == cache.StateFenced: // no host of this site uses it
 		case s.Stale, state != cache.StateAvailable && state != cache.StateDegraded:
 			unserved = append(unserved, s.Name)
-		case s.ReplicasInSync < s.Replicas || s.ReplicasReconnecting > 0:
+		case s.ReplicasInSync < s.Replicas || s.ReplicasLagging > 0:
 			short = append(short, s.Name)
 		}
 	}

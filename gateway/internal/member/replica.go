@@ -217,7 +217,7 @@ func (r *replica) Describe(out *api.Volume) {
 		x := api.Replica{Node: node.String(), InSync: inSync(c, node) && (node == self || leased && online(s, node))}
 		for _, p := range progress {
 			if uuid.UUID(p.Node) == node {
-				x.LSN, x.InSync, x.Reconnecting = uint64(p.Synced), x.InSync && !p.Missing, !p.Streaming
+				x.LSN, x.InSync, x.Lagging = uint64(p.Synced), x.InSync && !p.Missing, !p.Streaming || p.Leaving
 			}
 		}
 		if node == self {

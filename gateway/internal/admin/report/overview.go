@@ -202,8 +202,8 @@ func summarize(v *api.Volume) api.VolumeSummary {
 		if r.InSync {
 			s.ReplicasInSync++
 		}
-		if r.Reconnecting {
-			s.ReplicasReconnecting++
+		if r.Lagging {
+			s.ReplicasLagging++
 		}
 	}
 	return s
