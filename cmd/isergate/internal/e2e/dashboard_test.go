@@ -145,7 +145,7 @@ func runJoinCommands(t *testing.T, commands string, live *gatewayProcess) *gatew
 		_, port, _ := net.SplitHostPort(freeAddress(t))
 		flags += fmt.Sprintf(" --%s-port %s", listener, port)
 	}
-	functions := fmt.Sprintf(`ssh() { shift 2; %[1]q "$@" --api %[2]q; }; isergate() { %[1]q "$@" %[3]s; }; systemctl() { exit 0; }`, binary, live.api(), flags)
+	functions := fmt.Sprintf(`ssh() { shift 2; %[1]q "$@" --api %[2]q; }; isergate() { %[1]q "$@" %[3]s; }; systemctl() { [ $1 = stop ] || exit 0; }`, binary, live.api(), flags)
 	if r := execute(t, live.env, "sh", "-c", functions+"\n"+commands); r.code != exitOK {
 		t.Fatalf("%s: exit %d\n%s", commands, r.code, r.stderr)
 	}

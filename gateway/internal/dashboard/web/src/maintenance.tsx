@@ -53,7 +53,8 @@ function progress(n: NodeOverview, stale: boolean): [tone: Tone, title: string, 
   if (n.condition === "down") return ["info", "Down for maintenance", "Stop no other node until it is back."];
   if (n.maintenance_pending) return ["warning", "Do not stop yet", `${sentence(n.maintenance_pending)}.`];
   const dashboard = n.self ? " This dashboard stops with it." : "";
-  return ["ok", "Safe to stop", `End the maintenance when the work is done.${dashboard}`];
+  const next = 'When it is back, run "isergate status --wait 10min --ready" there, and end the maintenance.';
+  return ["ok", "Safe to stop", next + dashboard];
 }
 
 /** Says whether a node in maintenance can be stopped. */

@@ -13,10 +13,12 @@ export const hostOf = (address: string) => address.replace(/:\d+$/, "").replace(
  */
 export function joinCommands(login: string, flags: string[]): string {
   if (login.startsWith("-")) throw new Error(`invalid SSH login "${login}": use HOST or USER@HOST`);
+  const replaces = flags.includes("--replace"); // a machine with a new disk may be running the service
   return [
+    ...(replaces ? ["systemctl stop isergate"] : []),
     `ssh ${quote(login)} isergate cluster token --keys | isergate init --join - ${flags.map(quote).join(" ")}`,
     "systemctl enable --now isergate",
-    "isergate status --wait 10min --check",
+    "isergate status --wait 1h --ready",
   ].join(" &&\n");
 }
 

@@ -173,7 +173,7 @@ test("a replacement is complete only with the new node's vote and copies", () =>
 
 test("a shell takes each name in the commands of a join as one word", () => {
   const name = `it's "a" $HOME; * \\ (b)`;
-  const programs = `ssh() { echo "$1"; }; isergate() { cat; printf '%s\\n' "$@"; }; systemctl() { exit; }\n`;
+  const programs = `ssh() { echo "$1"; }; isergate() { cat; printf '%s\\n' "$@"; }; systemctl() { [ "$1" = stop ] || exit 0; }\n`;
   const commands = joinCommands("me@gw 1", ["--replace", name, "--address", ""]);
   const words = execFileSync("sh", ["-c", programs + commands], { encoding: "utf8" }).split("\n");
   assert.deepEqual(words, ["me@gw 1", "init", "--join", "-", "--replace", name, "--address", "", ""]);
