@@ -217,7 +217,7 @@ func (e *estimator) recommend(present, best api.CacheSizeCost, uniform bool) str
 		change += fmt.Sprintf(" and set memory to %s", larger.SuitableMemory())
 	}
 	if e.Clustered {
-		return fmt.Sprintf("%s. %s on each node, and restart them one at a time.", text, change)
+		return fmt.Sprintf(`%s. %s on each node with "isergate config set", which prints the steps of the restart.`, text, change)
 	}
 	return fmt.Sprintf("%s. %s, and restart the gateway.", text, change)
 }
