@@ -23,6 +23,8 @@ export const percent = (ratio: number) => `${Math.round(ratio * 100)}%`;
 export const hitPercent = (ratio: number) => `${Math.floor(ratio * 1000 + 1e-6) / 10}%`;
 export const count = (n: number, noun: string) => `${number(n)} ${noun}${n === 1 ? "" : "s"}`;
 export const entries = (n: number) => `${number(n)} ${n === 1 ? "entry" : "entries"}`;
+/** Follows a count of volumes, which leaves the trash out. */
+export const andTrash = (n: number) => (n ? ` (and ${entries(n)} in the trash)` : "");
 export const shortID = (id?: string) => id?.slice(0, 8) || "–";
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const readableURLs = (text: string) => text.replace(/%3A|%2F/g, decodeURIComponent);

@@ -128,7 +128,8 @@ export const Mirrors = () => (
             columns={{
               Mirror: (m) => <span title={readableURLs(m.url)}>{m.name}</span>,
               State: (m) => <State state={m.state} />,
-              "Current volumes": (m) => `${number(m.volumes_current)} of ${number(m.volumes)}`,
+              "Current volumes": (m) =>
+                `${number(m.volumes_current - (m.trashed_current ?? 0))} of ${number(m.volumes - (m.trashed ?? 0))}`,
               "Behind the bucket": lag,
               "Deletes after": (m) => duration(m.delete_after_seconds),
               "": (m) => <Actions mirror={m} />,

@@ -3,7 +3,7 @@ import { useContext } from "preact/hooks";
 import { call, url } from "./api";
 import { availability } from "./availability";
 import { Action } from "./form";
-import { count, number, sentence, timestamp } from "./format";
+import { count, entries, number, sentence, timestamp } from "./format";
 import { RunbookEntry } from "./pages/runbook";
 import { Silence } from "./silences";
 import type { Overview, Problem, VolumeSummary } from "./types";
@@ -104,7 +104,9 @@ const namedVolumes = 3;
 
 function Entry(props: Props & { problem: Problem }) {
   const p = props.problem;
-  const [tone, volumes] = [toneOf(p.severity), props.volume ? [] : (p.volumes ?? [])];
+  const tone = toneOf(p.severity);
+  const trashed = new Set(props.volume ? [] : p.trashed);
+  const volumes = props.volume ? [] : (p.volumes ?? []).filter((name) => !trashed.has(name));
   const first = p.volumes?.[0];
   const forOtherVolume = props.volume && props.volume !== first && p.command?.endsWith(` ${first}`);
   return (
@@ -123,6 +125,9 @@ function Entry(props: Props & { problem: Problem }) {
           ))}
           {volumes.length > namedVolumes && (
             <a href={url`#/volumes?problem=${p.id}`}>and {number(volumes.length - namedVolumes)} more</a>
+          )}
+          {trashed.size > 0 && (
+            <a href={url`#/volumes?problem=${p.id}`}>{entries(trashed.size)} in the trash</a>
           )}
         </p>
       </div>
@@ -185,9 +190,9 @@ function Entry(props: Props & { problem: Problem }) {
 export function Problems(props: Props) {
   const { overview, volume } = props;
   const all = overview.problems.filter((p) => !volume || (!p.dismissed && p.volumes?.includes(volume)));
-  const entries = (dismissed: boolean) =>
+  const list = (dismissed: boolean) =>
     all.filter((p) => !!p.dismissed === dismissed).map((p) => <Entry key={p.id} problem={p} {...props} />);
-  const [open, dismissed] = [entries(false), entries(true)];
+  const [open, dismissed] = [list(false), list(true)];
   if (!all.length) return null;
   return (
     <Card>

@@ -140,6 +140,12 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
   const [compared, compare] = useState<string>();
   const [query, setQuery] = useState("");
   const live = snapshots.data?.filter((s) => !s.deleted) ?? [];
+  const trashed = snapshots.data?.filter((s) => s.trashed).length ?? 0;
+  const inTrash = new Set(useContext(Site)?.trashed.map((entry) => entry.name));
+  function clones(s: Snapshot) {
+    const names = s.clones.filter((name) => !inTrash.has(name));
+    return names.length > 2 ? number(names.length) : names.join(", ") || "–";
+  }
   const index = live.findIndex((s) => s.uuid === compared);
   const [from, to] = [live[index - 1], live[index]];
   if (to) return <Changes key={from?.uuid} from={from} to={to} close={() => compare(undefined)} />;
@@ -158,7 +164,9 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
       <Loaded from={snapshots}>
         {(all) => (
           <Table
-            rows={all.toReversed().filter((s) => contains([s.name, s.schedule, timestamp(s.created)], query))}
+            rows={all
+              .toReversed()
+              .filter((s) => !s.trashed && contains([s.name, s.schedule, timestamp(s.created)], query))}
             size={15}
             view={query}
             figures={["Frees"]}
@@ -193,7 +201,7 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
                 ),
               Frees: (s) =>
                 s.frees_bytes == null ? <span title="Not measured yet">–</span> : bytes(s.frees_bytes),
-              Clones: (s) => (s.clones.length > 2 ? number(s.clones.length) : s.clones.join(", ") || "–"),
+              Clones: clones,
               Changes: (s) => !s.deleted && <button onClick={() => compare(s.uuid)}>Show</button>,
               Actions:
                 mayChange() &&
@@ -202,6 +210,11 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
           />
         )}
       </Loaded>
+      {trashed > 0 && (
+        <p class="footnote">
+          The <a href="#/volumes">trash</a> keeps {count(trashed, "deleted snapshot")}.
+        </p>
+      )}
       {v.origin && (
         <p class="footnote">
           This volume is a clone of snapshot {v.origin.snapshot} of{" "}

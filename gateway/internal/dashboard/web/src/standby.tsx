@@ -1,7 +1,7 @@
 // The site's role as a standby or as the active site, and what a promotion would lose.
 import type { ComponentChildren } from "preact";
 import { lossIsKnown, unknownLosses } from "./fleet";
-import { bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
+import { andTrash, bytes, count, duration, number, readableURLs, sentence, timestamp, words } from "./format";
 import { usePoll } from "./live";
 import type { Overview, Standby } from "./types";
 import { Card, Empty, Facts, Loaded, Notice, Status, Table, type Tone } from "./ui";
@@ -36,7 +36,7 @@ function siteLoss(s: Standby) {
 function Followed({ standby: s }: { standby: Standby }) {
   return (
     <Table
-      rows={s.volumes}
+      rows={s.volumes.filter((v) => !v.trashed || v.error)}
       id={(v) => v.uuid}
       size={10}
       empty="The active site has no volumes."
@@ -61,7 +61,8 @@ function Site({ standby: s }: { standby: Standby }) {
   if (s.role === "none" && !s.warnings.length)
     return <Empty>This site neither publishes for a standby nor follows another site.</Empty>;
   const [role, command] = roles[s.role] ?? ["None"];
-  const current = s.volumes.filter((v) => v.state === "current").length;
+  const current = s.volumes.filter((v) => !v.trashed && v.state === "current").length;
+  const trashed = s.trashed_volumes ?? 0;
   return (
     <>
       {[s.unfenced ?? [], s.warnings]
@@ -94,7 +95,7 @@ function Site({ standby: s }: { standby: Standby }) {
                 ? "Has not reported"
                 : `Last reported ${duration(Math.ceil(age))} ago`,
             "Would lose": siteLoss(s),
-            Ready: `${number(current)} of ${count(s.total_volumes, "volume")}, ${count(s.targets, "target")}`,
+            Ready: `${number(current)} of ${count(s.total_volumes - trashed, "volume")}${andTrash(trashed)}, ${count(s.targets, "target")}`,
           }),
         }}
       />

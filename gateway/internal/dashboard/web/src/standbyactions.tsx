@@ -1,7 +1,7 @@
 // The actions that change the site's role. Overriding a refusal takes the command line.
 import { call } from "./api";
 import { Action, Field, type Progress, type Values } from "./form";
-import { count, sentence } from "./format";
+import { andTrash, count, sentence } from "./format";
 import type { Promoted } from "./types";
 import { Notice } from "./ui";
 
@@ -12,7 +12,9 @@ function summary(p: Promoted) {
     return `Nothing was changed. A promotion has ${count(p.obstacles?.length ?? 0, "obstacle")}.`;
   if (p.failed)
     return `The promotion is unfinished: ${count(p.failed, "volume")} failed. Remove the causes and repeat it.`;
-  return `Took over ${count(p.volumes?.length ?? 0, "volume")}. ${p.lossless ? "No write was lost." : "Recent writes may be lost."}`;
+  const all = p.volumes ?? [];
+  const trashed = all.filter((v) => v.trashed).length;
+  return `Took over ${count(all.length - trashed, "volume")}${andTrash(trashed)}. ${p.lossless ? "No write was lost." : "Recent writes may be lost."}`;
 }
 
 const promote =

@@ -1,6 +1,6 @@
 // The trash, as one line that unfolds.
 import { useState } from "preact/hooks";
-import { bytes, entries } from "./format";
+import { bytes, entries, number, timestamp } from "./format";
 import { VolumeStatus } from "./problems";
 import type { Overview, VolumeSummary } from "./types";
 import { Card, Table, VolumeLink } from "./ui";
@@ -18,7 +18,11 @@ export function Trash({ overview: o, matching, initiallyOpen }: Props) {
   return (
     <Card>
       <details class="folded" open={open} onToggle={(e) => setOpen(e.currentTarget.open)}>
-        <summary>Trash: {entries(o.trashed.length)}</summary>
+        <summary>
+          Trash: {entries(o.trashed.length)}
+          {o.trash?.next_purge && `, next purge on ${timestamp(o.trash.next_purge)}`}
+          {!!o.trash?.held && `, ${number(o.trash.held)} held`}
+        </summary>
         {open && (
           <Table
             rows={matching}

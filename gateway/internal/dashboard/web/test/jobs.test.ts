@@ -362,6 +362,9 @@ async function useTrash() {
   await gone("td", "db1");
   await visit("overview");
   await see(".tile", `Volumes online${before - 1} of ${before - 1}`);
+  await visit("cost");
+  await see(".footnote", "Trash: 1 entry");
+  await gone("td", "db1");
   await visit("volumes");
   await find("summary", "Trash").press("Enter");
   await find("tr", "In the trash").getByRole("link").press("Enter");

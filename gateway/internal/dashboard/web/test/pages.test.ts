@@ -84,6 +84,19 @@ async function pageFailsToRender() {
   takeLoggedErrors(/^TypeError: Cannot read properties of undefined/);
 }
 
+async function slowVolume() {
+  await visit("volumes/db");
+  await see(".diagnosis.muted", /^Idle/);
+  const diagnosis = { cause: "s3", text: `Writes take 502 ms ${markup}.`, remedy: "Check the store." };
+  await page.route("**/v1/volumes/db", async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ json: { ...(await response.json()), diagnosis } });
+  });
+  await see(".diagnosis.warning", `${diagnosis.text} ${diagnosis.remedy}`);
+  await inspect("volume-slow");
+  await page.unrouteAll({ behavior: "wait" });
+}
+
 async function jobs() {
   await find("nav a", "Jobs").press("Enter");
   await see(".empty", "No job is failing or waiting");
@@ -148,4 +161,13 @@ async function jobsOfALargeSite() {
   await page.unroute("**/v1/jobs");
 }
 
-await run([logIn, jobs, jobsOfALargeSite, pageFailsToRender, runbook, runbookWithHTML, runbookUnavailable]);
+await run([
+  logIn,
+  slowVolume,
+  jobs,
+  jobsOfALargeSite,
+  pageFailsToRender,
+  runbook,
+  runbookWithHTML,
+  runbookUnavailable,
+]);

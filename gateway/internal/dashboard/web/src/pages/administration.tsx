@@ -1,7 +1,7 @@
 // The jobs of an admin that concern the whole site.
 import { base64, call, save, send } from "../api";
 import { Action, Field, isAdmin, Select, SizeField, sizeOf, type Progress, type Values } from "../form";
-import { bytes, count, date } from "../format";
+import { andTrash, bytes, count, date } from "../format";
 import { usePoll } from "../live";
 import type { Keys } from "../types";
 import {
@@ -112,7 +112,7 @@ function Tokens() {
 function KeyUse({ keys: { nodes, volumes } }: { keys: Keys }) {
   const ids = [...new Set([...nodes.flatMap((n) => n.keys ?? []), ...volumes.map((v) => v.master_key)])];
   const users = (id: string, here: boolean) =>
-    volumes.filter((v) => v.master_key === id && !!v.name === here).length;
+    volumes.filter((v) => v.master_key === id && !v.trashed && !!v.name === here).length;
   return (
     <>
       <Table
@@ -131,6 +131,7 @@ function KeyUse({ keys: { nodes, volumes } }: { keys: Keys }) {
           "Needed by": (id) => (
             <>
               {count(users(id, true), "volume")}
+              {andTrash(volumes.filter((v) => v.master_key === id && v.trashed).length)}
               {users(id, false) > 0 && <small>and {users(id, false)} only in the bucket</small>}
             </>
           ),

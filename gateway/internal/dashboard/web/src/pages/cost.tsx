@@ -1,7 +1,17 @@
 // The estimated cost of the buckets.
 import { useState } from "preact/hooks";
 import { sorted, sum, type SortKeys } from "../fleet";
-import { bucketNames, bytes, count, duration, hitPercent, number, readableURLs, sentence } from "../format";
+import {
+  bucketNames,
+  bytes,
+  count,
+  duration,
+  entries,
+  hitPercent,
+  number,
+  readableURLs,
+  sentence,
+} from "../format";
 import { usePoll } from "../live";
 import type { BucketCost, CacheSizing, Cost, VolumeCost } from "../types";
 import { Card, contains, Facts, Heading, Incomplete, Loaded, Search, Table, Tile, VolumeLink } from "../ui";
@@ -107,7 +117,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
       <Card title={`Volumes, in ${prices.currency} for 30 days`}>
         <Table
           rows={sorted(
-            volumes.filter((v) => contains([v.name, ...v.advice.map((a) => a.setting)], query)),
+            volumes.filter((v) => !v.trashed && contains([v.name, ...v.advice.map((a) => a.setting)], query)),
             keys,
             order,
           )}
@@ -132,6 +142,12 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
               )),
           }}
         />
+        {cost.trash && (
+          <p class="footnote">
+            Trash: {entries(cost.trash.entries)} with {bytes(cost.trash.stored_bytes)},{" "}
+            {money(cost.trash.total)}.
+          </p>
+        )}
         {cost.unassigned && (
           <p class="footnote">
             Deleted volumes, the reserve and health checks add {money(cost.unassigned.total)}.

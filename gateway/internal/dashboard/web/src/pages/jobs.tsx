@@ -3,7 +3,7 @@ import { useMemo, useState } from "preact/hooks";
 import { url } from "../api";
 import { groupJobs, isHealthy, oldest, sortJobs, subjectOf, type JobGroup } from "../background";
 import { nodeName } from "../fleet";
-import { count, duration, sentence, timestamp, words } from "../format";
+import { count, duration, entries, sentence, timestamp, words } from "../format";
 import { usePoll } from "../live";
 import type { Job, Overview } from "../types";
 import {
@@ -29,7 +29,7 @@ const distinct = (jobs: Job[], of: (job: Job) => unknown) => new Set(jobs.map(of
 function subject(jobs: JobGroup) {
   const { kind, name } = subjectOf(jobs[0]);
   const subjects = distinct(jobs, (job) => subjectOf(job).name);
-  if (subjects > 1) return count(subjects, kind);
+  if (subjects > 1) return kind === "trash" ? `Trash: ${entries(subjects)}` : count(subjects, kind);
   if (jobs[0].volume) return <VolumeLink name={jobs[0].volume} />;
   return `${sentence(kind)} ${name}`;
 }

@@ -207,7 +207,7 @@ export function VolumePage({
 }) {
   const tab = tabs.find((t) => t === wanted) ?? "summary";
   const volume = usePoll("GET /v1/volumes/{name}", { name }, 2_000);
-  const trash = volume.data?.trash;
+  const { trash, diagnosis } = volume.data ?? {};
   const summary = [...o.volumes, ...o.trashed].find((v) => v.name === name);
   // "standby" is another node's view, given when the owner does not answer.
   const error =
@@ -226,6 +226,11 @@ export function VolumePage({
       >
         {volume.data && <VolumeActions volume={volume.data} overview={o} />}
       </Heading>
+      {diagnosis && !error && (
+        <p class={diagnosis.remedy ? "diagnosis notice warning" : "diagnosis muted"}>
+          {diagnosis.text} {diagnosis.remedy}
+        </p>
+      )}
       <Problems overview={o} volume={name} />
       {volume.data?.snapshots.count && !trash ? <UndoRevert volume={volume.data} now={o.time} /> : null}
       {trash && (
