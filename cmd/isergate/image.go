@@ -25,12 +25,15 @@ device. FILE may be compressed with gzip, xz, zstd or bzip2; "-" is standard inp
 and dynamic VHD images need qemu-img and qemu-nbd, and xz files need xz.
 
 The image is read on this machine, and its holes are skipped. If it has a GPT, that sets the block
-size. The command returns when the whole volume is in the bucket. If it fails or is interrupted, the
-gateway deletes the unfinished volume. A file of "volume export" is compared with its checksum.
+size. The command returns when the whole volume is in the bucket. A file of "volume export" is
+compared with its checksum.
 
-With --update, an interrupted import is kept. Repeating the command resumes it, or updates the volume
-from the same source, and sends only the blocks that differ. The first pass needs --update too. An
-update refuses a volume that is mapped, or that hosts have written since the last pass.`,
+If the command is interrupted, repeat it: it sends only the blocks that the volume lacks. Until then
+the volume is not served. "isergate volume delete" discards it, and so does a new volume of that name.
+
+With --update, repeating the command also updates a finished volume from the same source. The first
+pass needs --update too. An update refuses a volume that is mapped, or that hosts have written since
+the last pass.`,
 		Example: `  isergate volume import debian.qcow2 golden
   isergate volume import appliance.ova app --disk appliance-disk1.vmdk
   isergate volume import web01.vmdk web01 --follow-backing
@@ -53,15 +56,10 @@ update refuses a volume that is mapped, or that hosts have written since the las
 		if !cmd.Flags().Changed("block-size") {
 			request.BlockSize = 0 // the gateway chooses
 		}
-		var v api.Volume
-		var err error
-		if *update {
-			v, err = c.importPass(ctx, node, args[0], options, request, *newSource)
-		} else if *newSource {
-			err = api.Errorf(api.CodeInvalid, "--new-source needs --update")
-		} else {
-			v, err = c.importImage(ctx, node, args[0], options, request)
+		if *newSource && !*update {
+			return api.Errorf(api.CodeInvalid, "--new-source needs --update")
 		}
+		v, err := c.importPass(ctx, node, args[0], options, api.BeginImport{CreateVolume: request, NewSource: *newSource, Plain: !*update})
 		if err != nil {
 			return err
 		}
@@ -74,32 +72,34 @@ update refuses a volume that is mapped, or that hosts have written since the las
 	return cmd
 }
 
-func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o diskimage.LoadOptions, r api.CreateVolume) (api.Volume, error) {
-	// Opening may take minutes and use up a pipe, so look for the likeliest mistakes first.
+// checkImportName looks for the likeliest mistakes before an image is opened, which may take minutes
+// and use up a pipe.
+func checkImportName(ctx context.Context, node *api.Client, r api.BeginImport) error {
+	if !r.Plain {
+		_, err := node.WhoAmI(ctx)
+		return err
+	}
 	all, err := node.Volumes(ctx)
 	if api.Unreachable(err) {
-		return api.Volume{}, err
+		return err
 	}
 	for _, v := range all {
 		switch {
 		case v.Name != r.Name, v.State == "deleting":
 		case v.Import != nil:
-			return api.Volume{}, api.Errorf(api.CodeConflict, "volume %s already exists: add --update to continue its import, or choose another name", r.Name)
-		case v.State != "importing":
-			return api.Volume{}, api.Errorf(api.CodeConflict, "volume %s already exists: choose another name", r.Name)
+			return api.Errorf(api.CodeConflict, "volume %s already exists: add --update to continue its import, or choose another name", r.Name)
+		case v.State != "importing" && v.UnfinishedImport == nil:
+			return api.Errorf(api.CodeConflict, "volume %s already exists: choose another name", r.Name)
 		}
 	}
+	return nil
+}
+
+// importWhole is for a gateway that lacks plain passes, and deletes the volume after a failure.
+func (c *cli) importWhole(ctx context.Context, node *api.Client, path string, r api.CreateVolume, disk diskimage.Source, streamed bool) (api.Volume, error) {
 	reading, stopReading := context.WithCancel(ctx)
 	defer stopReading()
-	image, err := c.loadImage(reading, path, r.Name, o)
-	if err != nil {
-		return api.Volume{}, err
-	}
-	defer image.Close()
-	if what := image.Resembles(); what != "" {
-		c.warn("the image looks like %s, and --format raw imports its bytes unchanged", what)
-	}
-	source, stop := c.importProgress(ctx, node, r.Name, image, image.Streamed())
+	source, stop := c.importProgress(ctx, node, r.Name, disk, streamed)
 	defer stop()
 	body, w := io.Pipe()
 	sent := make(chan error, 1)
@@ -115,9 +115,6 @@ func (c *cli) importImage(ctx context.Context, node *api.Client, path string, o 
 	}
 	if answer := (*api.Error)(nil); err != nil && !errors.As(err, &answer) && !api.Unreachable(err) {
 		c.warn(`the import was interrupted: "isergate volume list" shows whether %s is complete or has been removed`, r.Name)
-	}
-	if err == nil {
-		c.reportVerification(image.Verification())
 	}
 	return v, err
 }

@@ -17,9 +17,10 @@ import (
 	"github.com/isergate/isergate/gateway/diskimage"
 )
 
-// importPass is importImage with --update.
-func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o diskimage.LoadOptions, r api.CreateVolume, newSource bool) (none api.Volume, _ error) {
-	if _, err := node.WhoAmI(ctx); err != nil { // opening may take minutes and use up a pipe
+// importPass imports an image. It fills in what begin says about the source.
+func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o diskimage.LoadOptions, begin api.BeginImport) (none api.Volume, _ error) {
+	r := begin.CreateVolume
+	if err := checkImportName(ctx, node, begin); err != nil {
 		return none, err
 	}
 	image, err := c.loadImage(ctx, path, r.Name, o)
@@ -34,14 +35,24 @@ func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o d
 	if err != nil {
 		return none, imageError(path, err)
 	}
-	begin := api.BeginImport{CreateVolume: r, Source: sourceName(path, o.Disk), DiskID: label.ID, SectorSize: label.SectorSize, SourceInUse: o.AllowInUse, NewSource: newSource}
+	begin.Source, begin.DiskID, begin.SectorSize, begin.SourceInUse = sourceName(path, o.Disk), label.ID, label.SectorSize, o.AllowInUse
 	if !image.Streamed() {
 		begin.SourceBytes = disk.Size()
 	}
 	stop := c.progress(func() string { return "import " + r.Name + ": checking the volume" })
 	pass, err := node.BeginImport(ctx, r.Name, begin)
-	if stop(); err != nil {
+	stop()
+	if begin.Plain && mayLackPlainPasses(err) {
+		v, err := c.importWhole(ctx, node, path, r, disk, image.Streamed())
+		if err == nil {
+			c.reportVerification(image.Verification())
+		}
+		return v, err
+	} else if err != nil {
 		return none, err
+	}
+	if pass.Resumed {
+		c.note("resuming the interrupted import of %s", r.Name)
 	}
 
 	var sent atomic.Int64
@@ -51,15 +62,28 @@ func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o d
 		if failed := (*api.SourceError)(nil); errors.As(err, &failed) {
 			err = imageError(path, failed.Err)
 		}
-		c.warn("volume %s cannot be used until a pass has finished: repeat the command to resume", r.Name)
+		if begin.Plain {
+			c.warn(`the gateway keeps what it has received: repeat the command to resume, or discard it with "isergate volume delete %s"`, r.Name)
+		} else {
+			c.warn("volume %s cannot be used until a pass has finished: repeat the command to resume", r.Name)
+		}
 		return none, err
 	}
 	c.reportVerification(image.Verification())
-	c.note("read %s and sent %s", size(disk.Size()), size(sent.Load()))
-	if o.AllowInUse {
+	if !begin.Plain || pass.Resumed {
+		c.note("read %s and sent %s", size(disk.Size()), size(sent.Load()))
+	}
+	if o.AllowInUse && !begin.Plain {
 		c.warn("the source may have changed while it was read: stop the guest, and repeat the command without --allow-in-use")
 	}
 	return v, nil
+}
+
+// mayLackPlainPasses reports whether a refusal can come from an older release or format level. Those
+// lack the route or the field. A request that is invalid for another reason fails again.
+func mayLackPlainPasses(err error) bool {
+	code := api.CodeOf(err)
+	return err != nil && (code == api.CodeNotFound || code == api.CodeInvalid || api.ReasonOf(err) == api.ReasonUpgradeIncomplete)
 }
 
 // importProgress prints how far a disk has been read, and then how much of it the gateway has yet to

@@ -305,6 +305,8 @@ func originOf(o *api.Origin) string {
 func printLineage(w io.Writer, v api.Volume) {
 	if v.Import != nil {
 		row(w, "Import", importSummary(v.Import))
+	} else if u := v.UnfinishedImport; u != nil && u.Source != "" {
+		row(w, "Import", fmt.Sprintf("unfinished, from %q", u.Source))
 	}
 	if v.Origin != nil {
 		row(w, "Origin", originOf(v.Origin))

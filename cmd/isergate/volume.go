@@ -68,11 +68,11 @@ func (c *cli) volumeCreate() *cobra.Command {
 		}
 		r := flags.request(ctx, node, args[0])
 		if *repeat {
-			if v, err := node.Volume(ctx, r.Name); err == nil {
+			if v, err := node.Volume(ctx, r.Name); err == nil && v.UnfinishedImport == nil {
 				c.checkEncryption(ctx, node, v, flags.encrypt)
 				r.Encrypt = r.Encrypt || v.Encoding.Encrypted && !flags.encrypt.declined() // the default may have changed since
 				return c.repeatVolume(ctx, node, v, r, host)
-			} else if api.CodeOf(err) != api.CodeNotFound {
+			} else if err != nil && api.CodeOf(err) != api.CodeNotFound {
 				return err
 			}
 		}

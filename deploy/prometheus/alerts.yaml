@@ -164,6 +164,14 @@ groups:
           summary: Purges of deleted volumes wait for an operator in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateImportForgotten
+        expr: max by (job, code) (isergate_problems{code="import_interrupted",severity!="notice"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An interrupted import has kept its data for a week in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateLimitNear
         expr: max by (job, code) (isergate_problems{code="limit_near"}) > 0
         for: 5m

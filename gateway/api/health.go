@@ -82,6 +82,7 @@ const (
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"
 	ProblemPurgeWithheld       ProblemCode = "purge_withheld"
+	ProblemImportInterrupted   ProblemCode = "import_interrupted"
 )
 
 // What an operator can do with a problem, besides removing its cause.

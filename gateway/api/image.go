@@ -30,12 +30,15 @@ type ImportImage struct {
 	Length int64  // of the image in bytes; -1 if unknown, which only Sparse and Delta allow
 	// Pass goes with the format diskimage.Delta, and is the result of BeginImport. A failure then keeps the volume.
 	Pass string
+	// Resumable makes a failure keep the volume, as after BeginImport with Plain. Below format level 8
+	// it is ignored. A request for the name of such a volume resumes it, even without this field.
+	Resumable bool
 }
 
 // ImageService is implemented by a Service that imports and exports disk images.
 type ImageService interface {
 	// ImportImage returns when the whole volume is in its bucket. Until then the volume cannot be
-	// used, and a failure deletes it.
+	// used, and a failure deletes it, unless the request has Pass or Resumable.
 	ImportImage(ctx context.Context, r ImportImage, image io.Reader) (Volume, error)
 	// ExportImage calls read with the content of a volume.
 	ExportImage(ctx context.Context, name string, read func(diskimage.Source) error) error
@@ -51,7 +54,9 @@ type ChunkService interface {
 
 // parameters returns the request's fields by their names in the query, which are those in JSON.
 func (r *ImportImage) parameters() map[string]reflect.Value {
-	fields := map[string]reflect.Value{"format": reflect.ValueOf(&r.Format).Elem(), "pass": reflect.ValueOf(&r.Pass).Elem()}
+	fields := map[string]reflect.Value{
+		"format": reflect.ValueOf(&r.Format).Elem(), "pass": reflect.ValueOf(&r.Pass).Elem(), "resumable": reflect.ValueOf(&r.Resumable).Elem(),
+	}
 	for field, value := range reflect.ValueOf(&r.Volume).Elem().Fields() {
 		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); name != "name" {
 			fields[name] = value

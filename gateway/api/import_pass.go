@@ -27,12 +27,16 @@ type BeginImport struct {
 	NewSource   bool   `json:"new_source,omitempty"`
 	SectorSize  int32  `json:"sector_size,omitempty"`   // of the disk's GPT
 	SourceInUse bool   `json:"source_in_use,omitempty"` // the disk may change while it is read
+	// Plain asks for a new volume that keeps no snapshot and allows no later pass. It resumes an interrupted
+	// plain import of that name, whatever its source was, and refuses a running one. It needs format level 8.
+	Plain bool `json:"plain,omitempty"`
 }
 
 // ImportPass is a pass that has begun. ImportImage with the format diskimage.Delta completes it.
 type ImportPass struct {
 	Pass       string `json:"pass"`
 	VolumeUUID string `json:"volume_uuid"`
+	Resumed    bool   `json:"resumed,omitempty"` // it continues an interrupted plain import
 }
 
 // BlockDigests is the result of a diskimage.DigestsFunc.
@@ -49,6 +53,14 @@ type VolumeImport struct {
 	Snapshot    string    `json:"snapshot,omitempty"`
 	Finished    time.Time `json:"finished,omitzero"`
 	SourceInUse bool      `json:"source_in_use,omitempty"` // so the disk may be inconsistent
+}
+
+// UnfinishedImport describes a volume that has never held a whole disk. Volume.ObjectBytes says how
+// much of it has been uploaded.
+type UnfinishedImport struct {
+	Source      string    `json:"source,omitempty"`
+	Node        string    `json:"node"`                 // that receives the image, or did
+	Interrupted time.Time `json:"interrupted,omitzero"` // absent while it runs, or that node is down
 }
 
 // ImportPassService is implemented by a Service that imports disks in passes.

@@ -281,7 +281,8 @@ type Volume struct {
 	Snapshots VolumeSnapshots `json:"snapshots"`
 	Origin    *Origin         `json:"origin,omitempty"` // nil unless it is a clone that needs its parent
 
-	Import *VolumeImport `json:"import,omitempty"` // nil unless it was imported in passes
+	Import           *VolumeImport     `json:"import,omitempty"` // nil unless it was imported with --update
+	UnfinishedImport *UnfinishedImport `json:"unfinished_import,omitempty"`
 
 	History HistoryWindow `json:"history,omitzero"`
 	// AsOf is the time of the state chosen, in the reply to a clone or rollback at a past time.

@@ -1,6 +1,10 @@
 package catalog
 
-import "github.com/google/uuid"
+import (
+	"time"
+
+	"github.com/google/uuid"
+)
 
 // Import is the state of a volume that is imported in passes. It needs format level 6.
 type Import struct {
@@ -18,6 +22,11 @@ type Import struct {
 	SourceInUse bool      `json:"source_in_use,omitempty"`
 	// Finished is the last pass that has ended.
 	Finished uuid.UUID `json:"finished,omitzero"`
+
+	// These need format level 8. Plain marks an import without --update, until its snapshot and digests
+	// are deleted. Interrupted is when the volume's Importer found that it no longer runs the first pass.
+	Plain       bool      `json:"plain,omitempty"`
+	Interrupted time.Time `json:"interrupted,omitzero"`
 }
 
 // Unfinished reports whether a pass is running, or was interrupted.

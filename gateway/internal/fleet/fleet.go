@@ -23,6 +23,7 @@ type Node interface {
 	api.ChunkService
 	api.CostService
 	api.HardwareService
+	api.ImportPassService
 	api.ImportStepService
 	api.JobService
 	api.KeyService

@@ -55,6 +55,7 @@ var Kinds = []Kind{
 	{api.ProblemPathMissing, api.SeverityNotice, "Host lacks a path", api.ActionDismiss},
 	{api.ProblemWrongTransport, api.SeverityNotice, "Host uses the wrong transport", api.ActionDismiss},
 	{api.ProblemPurgeWithheld, api.SeverityNotice, "Mirror keeps a purged volume", api.ActionDismiss},
+	{api.ProblemImportInterrupted, api.SeverityNotice, "Import interrupted", api.ActionDismiss},
 	{api.ProblemUpgradePending, api.SeverityNotice, "Upgrade not finalized", api.ActionDismiss},
 }
 

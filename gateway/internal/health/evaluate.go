@@ -102,6 +102,7 @@ func Evaluate(in Input) []api.Problem {
 	}
 	e.compareSettings()
 	e.leftOut(summaries)
+	e.interruptedImports(summaries)
 	e.limits()
 	e.liftedGuards()
 	for _, n := range in.Overview.Nodes {

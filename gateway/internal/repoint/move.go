@@ -68,7 +68,7 @@ func (m *move) run(ctx context.Context, step string) error {
 		return errChanged
 	}
 	if state.VolumeByID(m.id).InFirstImport() { // the record of its end could go to the old bucket
-		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished")
+		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished, or delete the volume")
 	}
 	if m.engine != nil && m.engine.Status().State == cache.StateFenced {
 		return api.Errorf(api.CodeConflict, "the volume is fenced by a newer owner: delete it here first")

@@ -67,8 +67,9 @@ var (
 	AwaitedVolumes = Feature{"the progress of a promotion", (*catalog.State).RequireLevel7}
 	SiteSettings   = Feature{"site settings", (*catalog.State).RequireLevel7}
 
-	SnapshotTakers = Feature{"the token of a snapshot", (*catalog.State).RequireLevel8}
-	Transports     = Feature{"a host's transport", (*catalog.State).RequireLevel8}
+	ResumableImports = Feature{"a resumable import without --update", (*catalog.State).RequireLevel8}
+	SnapshotTakers   = Feature{"the token of a snapshot", (*catalog.State).RequireLevel8}
+	Transports       = Feature{"a host's transport", (*catalog.State).RequireLevel8}
 )
 
 // Format3Volume is the feature of opening a stored volume that has object format 3.

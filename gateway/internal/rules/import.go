@@ -11,12 +11,52 @@ import (
 	"github.com/isergate/isergate/gateway/units"
 )
 
+// InPlainImport reports whether a volume is an unfinished import without --update. The entry may be nil.
+func InPlainImport(entry *catalog.Volume) bool {
+	return entry != nil && entry.Import.Plain && entry.InFirstImport() && entry.Deleting == nil
+}
+
+// AwaitsCommit reports whether a plain import has all its data, and is not yet listed as complete.
+func AwaitsCommit(entry *catalog.Volume) bool {
+	return InPlainImport(entry) && !entry.Import.Unfinished()
+}
+
+// YieldsName reports whether a volume is discarded when another one asks for its name.
+func YieldsName(entry *catalog.Volume) bool {
+	return InPlainImport(entry) && !entry.Import.Interrupted.IsZero()
+}
+
+// NameHolder returns the volume that keeps others from taking a name, or nil.
+func NameHolder(s *catalog.State, name string) *catalog.Volume {
+	if entry := s.Volume(name); !YieldsName(entry) {
+		return entry
+	}
+	return nil
+}
+
 // AllowPass refuses a pass of an import that the volume's state forbids.
-func AllowPass(entry *catalog.Volume) error {
-	if entry != nil && !entry.Import.Updatable {
+func AllowPass(entry *catalog.Volume, plain bool) error {
+	switch {
+	case entry == nil:
+	case plain && !InPlainImport(entry):
+		return ErrExists(entry)
+	case !plain && (!entry.Import.Updatable || entry.Import.Plain):
 		return ErrNotUpdatable(entry.Name)
 	}
 	return Allow(entry, UpdateImport)
+}
+
+// ErrExists refuses a plain import under the name of a volume.
+func ErrExists(entry *catalog.Volume) error {
+	advice := "choose another name"
+	if entry.Deleting != nil {
+		advice = "wait for its deletion, or " + advice
+	} else if entry.Import.Updatable && !entry.Import.Plain {
+		advice = "add --update to continue its import, or " + advice
+	} else if entry.Importing() {
+		advice = "wait for its running import, delete it, or " + advice
+	}
+	return Conflict("volume %s already exists: %s", entry.Name, advice).Because(api.ReasonAlreadyExists)
 }
 
 // ErrNotUpdatable refuses a pass for a volume that has no snapshot of an earlier one.
@@ -27,9 +67,14 @@ func ErrNotUpdatable(name string) error {
 // CheckPass refuses a step of any pass but the volume's current one.
 func CheckPass(entry *catalog.Volume, pass uuid.UUID) error {
 	if pass == uuid.Nil || entry.Import.Pass != pass {
-		return Conflict("this import of volume %s was cancelled, or a later one has replaced it", entry.Name)
+		return ErrPassReplaced(entry.Name)
 	}
 	return Allow(entry, UpdateImport)
+}
+
+// ErrPassReplaced is the refusal of CheckPass.
+func ErrPassReplaced(name string) error {
+	return Conflict("this import of volume %s was cancelled, or a later one has replaced it", name)
 }
 
 const newSourceAdvice = "if the source is right, add --new-source"
@@ -66,7 +111,9 @@ func otherSource(format string, args ...any) error {
 // PassAdvice says how to end an unfinished pass.
 func PassAdvice(entry *catalog.Volume) string {
 	const resume = `wait for it, repeat "isergate volume import --update" if it was interrupted, or `
-	if entry.InFirstImport() {
+	if entry.Import.Plain {
+		return "wait for it, repeat the import if it was interrupted, or delete the volume"
+	} else if entry.InFirstImport() {
 		return resume + "delete the volume"
 	}
 	return resume + fmt.Sprintf(`run "isergate volume import --cancel %s"`, entry.Name)

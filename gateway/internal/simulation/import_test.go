@@ -3,6 +3,7 @@ package simulation
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -19,10 +20,63 @@ func (t simTurn) importInPasses() {
 	t.expectNew(r.Name, false, Either(err == nil, modelImages{{t.serial}}, modelImages{{t.serial}, {}}), err)
 	t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{t.serial}}
 	if err != nil {
-		t.cleanUp(func(ctx context.Context, c *api.Client) error {
-			return c.DeleteVolume(api.Idempotent(ctx), r.Name, api.DeleteVolume{Purge: true})
-		})
+		t.purgeFailedImport(r.Name)
 	}
+}
+
+// importAfterInterruption begins a plain import that loses its source. It then repeats the import
+// with another disk, or creates a volume of that name.
+func (t simTurn) importAfterInterruption() {
+	r := t.newVolume()
+	r.Protected = false
+	begin := api.BeginImport{CreateVolume: r, Source: "disk", Plain: true}
+	disk := append(StampedBlock(t.serial), make([]byte, r.SizeBytes-ModelBlock)...)
+	unknown, content := modelImages{{t.serial}, {}}, modelImages{{t.serial}}
+	first, err := t.api.BeginImport(t.ctx, r.Name, begin)
+	if err == nil {
+		other := bytes.Repeat(disk, 2) // a run of blocks is sent once the next has begun
+		other[len(disk)/2] = 1
+		_, err = t.api.SendPass(t.ctx, first, r, diskimage.ReadRaw(bytes.NewReader(other), 4*r.SizeBytes), nil)
+		if err == nil {
+			t.failf("the import of half a disk as %s has succeeded", r.Name)
+		}
+		t.expectNew(fmt.Sprintf("%s.deleted-%.8s", r.Name, first.VolumeUUID), false, unknown, err) // if it loses its name
+		if t.chance(0.3) {
+			content, err = modelImages{{}}, ErrorOf(t.api.CreateVolume(t.ctx, r))
+		} else {
+			err = t.repeatImport(begin, disk)
+		}
+	}
+	t.did(err, r)
+	t.expectNew(r.Name, false, Either(err == nil, content, unknown), err)
+	t.site.arrivals[len(t.site.arrivals)-1].imported = content
+	if err != nil {
+		t.purgeFailedImport(r.Name)
+	}
+}
+
+// repeatImport also compares the part of the volume that the model does not follow.
+func (t simTurn) repeatImport(r api.BeginImport, disk []byte) error {
+	p, err := t.api.BeginImport(t.ctx, r.Name, r)
+	if err == nil {
+		_, err = t.api.SendPass(t.ctx, p, r.CreateVolume, diskimage.ReadRaw(bytes.NewReader(disk), r.SizeBytes), nil)
+	}
+	if err != nil {
+		return err
+	}
+	var got bytes.Buffer
+	failed := t.api.ExportImage(t.ctx, p.VolumeUUID, func(s diskimage.Source) error { return diskimage.WriteRaw(t.ctx, &got, s) })
+	if failed == nil && !bytes.Equal(got.Bytes(), disk) {
+		t.failf("the resumed import %s differs from its source", r.Name)
+	}
+	t.counts["imports repeated after an interruption"]++
+	return nil
+}
+
+func (t simTurn) purgeFailedImport(name string) {
+	t.cleanUp(func(ctx context.Context, c *api.Client) error {
+		return c.DeleteVolume(api.Idempotent(ctx), name, api.DeleteVolume{Purge: true})
+	})
 }
 
 func (t simTurn) sendPass(name string, r api.CreateVolume, stamp uint32) error {

@@ -46,6 +46,7 @@ func creationActions() []simAction {
 			t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{t.serial}}
 		}},
 		{"beginImport", themeData, atLevel6(func(t simTurn) float64 { return t.room() / 4 }), simTurn.importInPasses},
+		{"beginImport", themeData, atLevel6(func(t simTurn) float64 { return t.room() / 3 }), simTurn.importAfterInterruption},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
 		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
 			v := oneOf(t.simulation, t.mirroredClones()...)

@@ -25,6 +25,7 @@ import (
 func addEntry(s *catalog.State, entry catalog.Volume) error {
 	err := checkNew(s, entry)
 	if err == nil {
+		yieldName(s, entry.Name)
 		s.Volumes = append(s.Volumes, entry)
 	}
 	return err
@@ -34,7 +35,7 @@ func checkNew(s *catalog.State, entry catalog.Volume) error {
 	if other := s.VolumeByID(entry.ID); other != nil {
 		return api.Errorf(api.CodeConflict, "volume %s already exists here as %q: for a second disk, clone it or restore at another site; to replace it, unmap and delete it first", entry.ID, other.Name).Because(api.ReasonAlreadyExists)
 	}
-	if other := s.Volume(entry.Name); other != nil && (other.Importing() || other.Deleting != nil) {
+	if other := rules.NameHolder(s, entry.Name); other != nil && (other.Importing() || other.Deleting != nil) {
 		return api.Errorf(api.CodeConflict, "volume %q already exists, and is being imported or deleted: wait for that, delete it, or choose another name", entry.Name).Because(api.ReasonAlreadyExists)
 	} else if other != nil {
 		return errNameTaken(entry.Name)
@@ -51,6 +52,7 @@ func errNameTaken(name string) error {
 
 // reserve keeps other requests on this node from taking the entry's name or UUID until release.
 func (s *Set) reserve(entry catalog.Volume) (release func(), err error) {
+	s.AwaitImportEnd(entry.Name)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, name := range s.adding {
@@ -150,6 +152,9 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	}
 	if err == nil { // the store may have changed since the caller's proof
 		err = s.opt.Buckets.Prove(ctx, entry.Bucket)
+	}
+	if err == nil {
+		err = s.freeName(entry.Name)
 	}
 	if err == nil {
 		reached("restore: detached")

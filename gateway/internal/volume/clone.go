@@ -93,6 +93,9 @@ func (v *Volume) runClone(ctx context.Context, from cache.Snapshot, entry catalo
 		return err
 	}
 	reached("clone: detached")
+	if err := v.set.freeName(entry.Name); err != nil {
+		return err
+	}
 	v.set.pins.parents.Store(entry.ID, v.ID)
 	return v.set.opt.Ownership.Import(entry, epoch)
 }

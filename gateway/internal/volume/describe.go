@@ -62,7 +62,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 		out.Reason += ": " + takeBack(state, entry, s.Reason)
 	}
 	if entry.Importing() && s.State == cache.StateAvailable {
-		out.State, out.Reason = StateImporting, fmt.Sprintf(`node %.8s is receiving the image; if that node is down, use "volume delete" and import again`, entry.Importer)
+		out.State, out.Reason = StateImporting, importReason(entry, s.ObjectBytes)
 	}
 	if entry.Deleting != nil {
 		out.State = StateDeleting

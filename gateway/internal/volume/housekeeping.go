@@ -43,7 +43,7 @@ func (v *Volume) markUntidy() {
 // does so once per ownership term, after a failure, and when an import may have added a record.
 func (v *Volume) tidy(ctx context.Context) (err error) {
 	retained := v.Entry().Retained
-	if v.tidied.Swap(true) && retained == v.tidiedRetained {
+	if v.tidied.Swap(true) && retained == v.tidiedRetained && !hasImportRemains(v.Entry()) {
 		return nil
 	}
 	v.tidiedRetained = retained

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/google/uuid"
 
@@ -16,24 +15,14 @@ import (
 // StateImporting is the state of a volume whose image has not arrived in full.
 const StateImporting = "importing"
 
-// cleanupWait bounds how long a failed import waits for its name to be free again.
-const cleanupWait = 10 * time.Second
-
 // Import creates a volume that is unusable until fill has put all of its content in the bucket.
 // The commit that makes it usable includes the changes of also. After a failure or a crash, the
 // reconciler purges the volume.
 func (s *Set) Import(ctx context.Context, entry catalog.Volume, fill func() error, also func(*catalog.State) error) error {
 	entry.Importer = s.opt.Catalog.State().Node
-	s.importing.Store(entry.ID, true)
-	err := s.runImport(ctx, entry, fill, also)
-	s.importing.Delete(entry.ID)
-	if v := s.Get(entry.ID); v != nil && err != nil {
-		v.wake()
-		ctx, cancel := context.WithTimeout(ctx, cleanupWait)
-		defer cancel()
-		_ = s.await(ctx, v.unlisted.Load) // the reconciler continues either way
-	}
-	return err
+	end := s.RunImport(entry.ID)
+	defer end(ctx)
+	return s.runImport(ctx, entry, fill, also)
 }
 
 func (s *Set) runImport(ctx context.Context, entry catalog.Volume, fill func() error, also func(*catalog.State) error) error {
@@ -87,28 +76,4 @@ func (s *Set) markIncomplete(ctx context.Context, id uuid.UUID, incomplete bool)
 		return api.Errorf(api.CodeUnavailable, "cannot write to the bucket: %w", err)
 	}
 	return nil
-}
-
-// abandonImport marks the volume for a purge if this node began its import and no longer runs it.
-// An import in passes stays, to be resumed.
-func (v *Volume) abandonImport() error {
-	s, entry := v.set, v.Entry()
-	if _, running := s.importing.Load(v.ID); running || !entry.Importing() || entry.Import.Updatable || entry.Deleting != nil || entry.Importer != s.opt.Catalog.State().Node {
-		return nil
-	}
-	finished := errors.New("finished meanwhile")
-	_, err := s.Update(func(state *catalog.State) error {
-		now := state.VolumeByID(v.ID)
-		if now == nil || !now.Importing() {
-			return finished
-		}
-		now.Deleting = &catalog.Deletion{Purge: true}
-		return nil
-	})
-	if err == nil {
-		s.opt.Events.Emit("warning", "import_abandoned", v.ID, fmt.Sprintf("the import of volume %s did not finish; the volume is being deleted", entry.Name))
-	} else if errors.Is(err, finished) {
-		return nil
-	}
-	return err
 }

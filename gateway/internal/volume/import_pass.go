@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/diskimage"
 	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -64,7 +66,7 @@ func (v *Volume) StartPass(ctx context.Context, r api.BeginImport) (pass uuid.UU
 		var was catalog.Import
 		if _, err := v.set.Update(func(s *catalog.State) (err error) {
 			entry := s.VolumeByID(v.ID)
-			if err = rules.AllowPass(entry); err == nil {
+			if err = rules.AllowPass(entry, r.Plain); err == nil {
 				err = cmp.Or(checkUnmapped(s, entry), rules.CheckSource(entry, r))
 			}
 			if err != nil {
@@ -73,7 +75,7 @@ func (v *Volume) StartPass(ctx context.Context, r api.BeginImport) (pass uuid.UU
 			was = entry.Import
 			entry.Import = catalog.Import{
 				Updatable: true, Source: r.Source, DiskID: r.DiskID, SourceBytes: r.SourceBytes,
-				Pass: pass, Generation: term.generation, SourceInUse: r.SourceInUse,
+				Pass: pass, Generation: term.generation, SourceInUse: r.SourceInUse, Plain: r.Plain, Interrupted: was.Interrupted,
 			}
 			if !r.NewSource {
 				entry.Import.SourceBytes, entry.Import.DiskID = max(r.SourceBytes, was.SourceBytes), cmp.Or(r.DiskID, was.DiskID)
@@ -143,7 +145,7 @@ func (v *Volume) checkBeforePass(ctx context.Context, engine *cache.Volume, resu
 	switch last, finished := found.Last(); {
 	case resumed && len(found.Markers) > 0: // this check has preceded the first of them
 		return nil
-	case finished:
+	case finished && !v.Entry().Import.Plain:
 		return v.checkUnwritten(ctx, engine, last)
 	case v.Entry().InFirstImport():
 		return v.set.markIncomplete(ctx, v.ID, true)
@@ -195,7 +197,7 @@ func (v *Volume) ApplyDelta(ctx context.Context, pass uuid.UUID, records []diski
 	}
 	return v.passStep(ctx, func(ctx context.Context, term passTerm) error {
 		if pass != uuid.Nil && v.Entry().Import.Finished == pass && last.Kind == diskimage.DeltaEnd {
-			return nil
+			return v.repeatEnd(ctx, term)
 		}
 		w, err := v.passWriter(ctx, term, pass)
 		if block := int64(v.blockSize); err == nil && last.End() > v.Entry().SizeBytes {
@@ -209,6 +211,17 @@ func (v *Volume) ApplyDelta(ctx context.Context, pass uuid.UUID, records []diski
 		}
 		return v.finishPass(ctx, w, pass, last.Offset)
 	})
+}
+
+// repeatEnd deletes what a plain import has left, once that is listed as complete.
+func (v *Volume) repeatEnd(ctx context.Context, term passTerm) error {
+	if !v.Entry().Import.Plain {
+		return nil
+	}
+	if err := v.set.Refresh(); err != nil {
+		return err
+	}
+	return v.deleteImportRemains(ctx, term)
 }
 
 func (v *Volume) finishPass(ctx context.Context, w *importpass.Writer, pass uuid.UUID, size int64) error {
@@ -227,6 +240,9 @@ func (v *Volume) finishPass(ctx context.Context, w *importpass.Writer, pass uuid
 			return err
 		}
 	}
+	if entry.Import.Plain { // CommitImport follows
+		return v.editImport(pass, func(entry *catalog.Volume) { entry.Import.Pass, entry.Import.Finished = uuid.Nil, pass })
+	}
 	if err := v.editImport(pass, func(entry *catalog.Volume) {
 		entry.Importer = uuid.Nil
 		entry.Import = catalog.Import{Updatable: true, Source: entry.Import.Source, DiskID: entry.Import.DiskID, SourceBytes: size, Finished: pass}
@@ -236,7 +252,9 @@ func (v *Volume) finishPass(ctx context.Context, w *importpass.Writer, pass uuid
 	reached("import: pass committed")
 	v.set.opt.Events.Emit("info", "volume_imported", v.ID, fmt.Sprintf("volume %s was imported, and snapshot %s holds that state", entry.Name, whole.Name))
 	for _, s := range importpass.SnapshotsOf(v.passes.term.engine).Whole {
-		if s.LSN < whole.LSN {
+		if s.LSN < whole.LSN && entry.InFirstImport() { // nobody has seen it
+			err = errors.Join(err, v.DeleteSnapshot(ctx, s.ID.String()))
+		} else if s.LSN < whole.LSN {
 			err = errors.Join(err, v.DeleteSnapshotOnRequest(ctx, s.ID.String()))
 		}
 	}
@@ -244,6 +262,33 @@ func (v *Volume) finishPass(ctx context.Context, w *importpass.Writer, pass uuid
 		v.set.opt.Logger.Warn("cannot remove what an earlier pass of an import has left; the next pass retries", "volume", entry.Name, "err", err)
 	}
 	return nil
+}
+
+// uploadedImport returns the entry of a plain import whose last pass was the given one.
+func uploadedImport(s *catalog.State, id, pass uuid.UUID) (*catalog.Volume, error) {
+	entry := s.VolumeByID(id)
+	if entry == nil || entry.Deleting != nil {
+		return nil, errImportCancelled
+	} else if !rules.AwaitsCommit(entry) || entry.Import.Finished != pass {
+		return nil, rules.ErrPassReplaced(entry.Name)
+	}
+	return entry, nil
+}
+
+// CommitImport makes the volume of a plain pass usable, in one commit with the changes of also.
+func (v *Volume) CommitImport(pass uuid.UUID, also func(*catalog.State) error) error {
+	_, err := v.set.Update(func(s *catalog.State) error {
+		entry, err := uploadedImport(s, v.ID, pass)
+		if err != nil {
+			return err
+		}
+		entry.Importer, entry.Import.Interrupted = uuid.Nil, time.Time{}
+		return also(s)
+	})
+	if err == nil {
+		v.set.opt.Events.Emit("info", "volume_imported", v.ID, fmt.Sprintf("volume %s was imported", v.Name()))
+	}
+	return err
 }
 
 // CancelImport returns the volume to its last finished pass. It does nothing if no pass is unfinished.
@@ -271,32 +316,46 @@ func (v *Volume) CancelImport(ctx context.Context) error {
 	})
 }
 
-// tidyImport deletes the digests once the snapshot of the last pass has been deleted. It also deletes
-// a marker that reached the journal only after its pass was cancelled.
+// hasImportRemains reports whether a finished plain import still has its snapshot or digests.
+func hasImportRemains(entry *catalog.Volume) bool { return entry.Import.Plain && !entry.Importing() }
+
+func isBetweenPasses(entry *catalog.Volume) bool { return entry.Import.Updatable && !entry.Importing() }
+
 func (v *Volume) tidyImport(ctx context.Context) error {
-	idle := func(entry *catalog.Volume) bool { return entry.Import.Updatable && !entry.Importing() }
-	if !idle(v.Entry()) {
+	if !isBetweenPasses(v.Entry()) {
 		return nil
 	}
-	return v.passStep(ctx, func(ctx context.Context, term passTerm) error {
-		was, found := v.Entry(), importpass.SnapshotsOf(term.engine)
-		if !idle(was) {
-			return nil
-		} else if len(found.Markers) > 0 {
-			return v.DeleteSnapshot(ctx, found.Markers[0].ID.String())
-		} else if found.Exist() {
-			return nil
+	return v.passStep(ctx, v.deleteImportRemains)
+}
+
+// deleteImportRemains deletes the snapshots of a plain import, and a marker that reached the journal
+// only after its pass was cancelled. It deletes the digests once no snapshot of a pass is left.
+func (v *Volume) deleteImportRemains(ctx context.Context, term passTerm) error {
+	was, found := v.Entry(), importpass.SnapshotsOf(term.engine)
+	if !isBetweenPasses(was) {
+		return nil
+	}
+	unwanted := found.Markers
+	if was.Import.Plain {
+		unwanted = slices.Concat(found.Markers, found.Whole)
+	}
+	for _, s := range unwanted {
+		if err := v.DeleteSnapshot(ctx, s.ID.String()); err != nil {
+			return err
 		}
-		err := cache.ImportDigests(term.engine).DeleteExcept(ctx, nil)
-		if err == nil {
-			_, err = v.set.Update(v.edit(func(entry *catalog.Volume) {
-				if entry.Import == was.Import {
-					entry.Import = catalog.Import{}
-				}
-			}))
-		}
-		return err
-	})
+	}
+	if importpass.SnapshotsOf(term.engine).Exist() {
+		return nil
+	}
+	err := cache.ImportDigests(term.engine).DeleteExcept(ctx, nil)
+	if err == nil {
+		_, err = v.set.Update(v.edit(func(entry *catalog.Volume) {
+			if entry.Import == was.Import {
+				entry.Import = catalog.Import{}
+			}
+		}))
+	}
+	return err
 }
 
 // refuseIfMixed deletes a snapshot that was requested just before a pass began, and taken during it.
@@ -332,7 +391,10 @@ func inheritImport(s *catalog.State, entry *catalog.Volume, restored *cache.Volu
 }
 
 func (v *Volume) describeImport(entry *catalog.Volume, out *api.Volume) {
-	if !entry.Import.Updatable {
+	if entry.InFirstImport() && entry.Deleting == nil {
+		out.UnfinishedImport = &api.UnfinishedImport{Source: entry.Import.Source, Node: entry.Importer.String(), Interrupted: entry.Import.Interrupted}
+	}
+	if !entry.Import.Updatable || entry.Import.Plain { // older clients refuse a plain import over a volume with Import
 		return
 	}
 	out.Import = &api.VolumeImport{Source: entry.Import.Source, Unfinished: entry.Import.Unfinished()}
@@ -341,7 +403,22 @@ func (v *Volume) describeImport(entry *catalog.Volume, out *api.Volume) {
 			out.Import.Snapshot, out.Import.Finished, out.Import.SourceInUse = last.Name, last.Time.UTC(), importpass.SourceWasInUse(last)
 		}
 	}
-	if out.State == StateImporting {
-		out.Reason = "a pass of its import is unfinished: " + rules.PassAdvice(entry)
+}
+
+// importReason is the reason of the state StateImporting.
+func importReason(entry *catalog.Volume, uploaded int64) string {
+	if !entry.InFirstImport() {
+		return "a pass of its import is unfinished: " + rules.PassAdvice(entry)
 	}
+	command, done := "isergate volume import", units.Size(uploaded).Human()
+	if !entry.Import.Plain {
+		command += " --update"
+	}
+	switch {
+	case !entry.Import.Updatable:
+		return fmt.Sprintf(`node %.8s is receiving the image, and has uploaded %s; if that node is down, use "volume delete" and import again`, entry.Importer, done)
+	case entry.Import.Interrupted.IsZero():
+		return fmt.Sprintf("its import has uploaded %s: %s", done, rules.PassAdvice(entry))
+	}
+	return fmt.Sprintf(`its import has stopped after uploading %s: repeat %q to resume, or discard it with "isergate volume delete %s"`, done, command, entry.Name)
 }

@@ -84,7 +84,7 @@ type Set struct {
 	term    *jobs.Term // each volume has one below it
 	workers sync.WaitGroup
 
-	importing sync.Map // the UUIDs of the imports that this process runs
+	importing runningImports
 
 	trashed, locked marks      // for the countdown, and for Locked
 	listingLocked   sync.Mutex // held while Locked has taken the marks

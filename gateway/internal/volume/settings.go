@@ -208,6 +208,7 @@ func (v *Volume) Rename(ctx context.Context, name string) error {
 		if err := cmp.Or(rules.Allow(s.VolumeByID(v.ID), rules.Modify), checkStaysInScope(s, v.ID, name)); err != nil {
 			return err
 		}
+		yieldName(s, name)
 		if s.Volume(name) != nil {
 			return errNameTaken(name)
 		}

@@ -72,6 +72,7 @@ func (v *Volume) Undelete(ctx context.Context, name string) error {
 	}
 	defer release()
 	if _, err := v.set.Update(func(s *catalog.State) error {
+		yieldName(s, name)
 		entry := s.VolumeByID(v.ID)
 		switch other := s.Volume(name); {
 		case entry == nil, entry.Deleting != nil:

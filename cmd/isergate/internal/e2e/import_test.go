@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -48,7 +49,8 @@ func TestImportAndExport(t *testing.T) {
 	if r := g.try("volume", "import", g.putFile("cut", string(content[:2<<20])), "new"); r.code != exitUsage || !strings.Contains(r.stderr, "truncated") {
 		t.Errorf("a truncated image: %+v", r)
 	}
-	g.awaitGone("new")
+	g.run("volume", "create", "new", "--size", "1M", "--if-not-exists")
+	g.run("volume", "delete", "new", "--purge")
 	must(t, "qemu-img", "create", "-f", "qcow2", "-b", image, "-F", "qcow2", out)
 	content, _ = os.ReadFile(out)
 	if status, reply := g.callAPI("PUT", "/v1/volumes/new/image", string(content)); status != 400 || !strings.Contains(reply, "backing file") {
@@ -56,7 +58,7 @@ func TestImportAndExport(t *testing.T) {
 	}
 }
 
-// The cases are in package diskimage. This test shows that they reach a volume, or leave none.
+// The cases are in package diskimage. This test shows that they reach a volume, or leave its name free.
 func TestImportOfOtherImages(t *testing.T) {
 	t.Parallel()
 	need(t, "qemu-img", "qemu-nbd", "qemu-io", "zstd", "fdisk")
@@ -79,15 +81,54 @@ func TestImportOfOtherImages(t *testing.T) {
 		}
 		g.fails(exitUsage, "4096-byte sectors", "volume", "import", g.dir+"/4kn", "new", "--block-size", "512")
 		g.fails(exitUsage, "truncated", "volume", "import", g.dir+"/cut.zst", "new")
-		g.awaitGone("new")
 		if r := shell("zstd <long | isergate volume import - new --size 68M"); r.code != exitUsage || !strings.Contains(r.stderr, "at least that size") {
 			t.Errorf("a stream beyond its size: %+v", r)
 		}
-		g.awaitGone("new")
 		if status, reply := g.callAPI("PUT", "/v1/volumes/new/image", fileText(t, g.dir+"/cut.raw")); status != 400 || !strings.Contains(reply, "truncated") {
 			t.Errorf("a truncated disk: %d %s", status, reply)
 		}
+		// The failed streams have made the volume larger than this one.
+		if r := shell("head -c 66M long >short; zstd <short | isergate volume import - new; isergate volume export new - | cmp - short"); r.code != exitOK {
+			t.Errorf("a shorter stream: %+v", r)
+		}
 	})
+}
+
+func TestKilledImportResumes(t *testing.T) {
+	t.Parallel()
+	g := newGateway(t, "--open").start()
+	disk := bytes.Repeat(halfImage, 40)
+	cmd := exec.CommandContext(t.Context(), g.program, "volume", "import", "-", "v", "--format", "raw", "--api", g.api())
+	cmd.Env = g.env
+	pipe, err := cmd.StdinPipe()
+	if err = errors.Join(err, cmd.Start()); err != nil {
+		t.Fatal(err)
+	}
+	_, _ = pipe.Write(disk[:76<<20])
+	g.until("data is in the bucket", func() error {
+		if _, reply := g.callAPI("GET", "/v1/volumes/v", ""); !strings.Contains(reply, `"importing"`) || g.show("v").ObjectBytes < 4<<20 {
+			return errors.New(reply)
+		}
+		return nil
+	})
+	_ = cmd.Process.Kill()
+	_ = cmd.Wait()
+	g.kill()
+	g.start().until("the interruption is shown", func() error {
+		if list := g.run("volume", "list"); !strings.Contains(list, "Import interrupted, ") || !strings.Contains(list, "MiB uploaded") {
+			return errors.New(list)
+		}
+		return nil
+	})
+	was := g.show("v").UUID
+	wantWords(t, g.run("volume", "show", "v"), "isergate volume delete v", "standard input")
+	g.fails(exitFailed, "being imported", "volume", "export", "v", "-")
+	if r := g.try("volume", "import", g.putFile("disk", string(disk)), "v", "--format", "raw"); r.code != exitOK || !strings.Contains(r.stderr, "resuming") || g.show("v").UUID != was {
+		t.Fatalf("%+v", r)
+	}
+	if g.run("volume", "export", "v", "-") != string(disk) || len(g.snapshots("v")) > 0 {
+		t.Error("the volume differs from the image, or has a snapshot")
+	}
 }
 
 func (g *gatewayProcess) awaitGone(volume string) {

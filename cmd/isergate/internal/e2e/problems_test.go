@@ -330,6 +330,13 @@ var problemCases = []struct {
 		g.writeNoise(1)
 		return g, func() { g.run("mirror", "remove", "second") }
 	}},
+	{code: api.ProblemImportInterrupted, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		if status, reply := g.callAPI("POST", "/v1/volumes/half/import", `{"source":"disk","plain":true}`); status != 200 {
+			s.Fatal(reply)
+		}
+		return g, func() { g.run("volume", "delete", "half") }
+	}},
 	{code: api.ProblemPurgeWithheld, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		g, other, url := s.plain(), newGateway(s.T).start(), "file://"+s.TempDir()
 		g.run("volume", "create", "old", "--size", "1MiB")

@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +43,7 @@ type Options struct {
 type Service struct {
 	opt      Options
 	spooling atomic.Int64 // bytes of the qcow2 images being received
+	awaited  sync.Map     // by pass: the function that ends an import whose data has not begun to arrive
 }
 
 // Init must precede all other calls.
@@ -82,6 +84,13 @@ func (a *Service) ImportImage(ctx context.Context, r api.ImportImage, image io.R
 	create := r.Volume
 	if create.SizeBytes, err = volumeSizeFor(r.Volume, source.Size()); err != nil {
 		return api.Volume{}, err
+	}
+	if a.resumes(r) {
+		begin := api.BeginImport{CreateVolume: r.Volume, Source: "an upload to the API"}
+		if r.Format != diskimage.Sparse { // which may grow
+			begin.SourceBytes = source.Size()
+		}
+		return a.importInPass(ctx, begin, source, image)
 	}
 	patch := settings.ForCreate(create)
 	entry, err := a.opt.VolumeVerbs.NewEntry(ctx, create, patch, nil)
@@ -306,7 +315,10 @@ func (s snapshotImage) Next(ctx context.Context, off int64) (diskimage.Chunk, er
 
 // ReadChunk implements api.ChunkService.
 func (a *Service) ReadChunk(ctx context.Context, name string, off int64) (diskimage.Chunk, error) {
-	v, err := a.exportable(name)
+	v, err := a.opt.VolumeByName(name)
+	if err == nil && !rules.AwaitsCommit(v.Entry()) { // see shrink
+		err = rules.Allow(v.Entry(), rules.Read)
+	}
 	if err != nil {
 		return diskimage.Chunk{}, err
 	}

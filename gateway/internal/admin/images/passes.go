@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -21,44 +22,93 @@ import (
 // maxSourceName bounds the text that a pass stores in the catalogue, in bytes.
 const maxSourceName = 1024
 
+// dataWait is how long a pass counts as running before its data begins to arrive.
+const dataWait = 5 * time.Second
+
 // BeginImport implements api.ImportPassService.
-func (a *Service) BeginImport(ctx context.Context, name string, r api.BeginImport) (none api.ImportPass, err error) {
+func (a *Service) BeginImport(ctx context.Context, name string, r api.BeginImport) (api.ImportPass, error) {
+	r.Name = name
+	pass, end, err := a.begin(ctx, r)
+	if err == nil {
+		a.awaited.Store(pass.Pass, end)
+		time.AfterFunc(dataWait, func() { a.stopAwaiting(pass.Pass) })
+	}
+	return pass, err
+}
+
+func (a *Service) stopAwaiting(pass string) {
+	if end, found := a.awaited.LoadAndDelete(pass); found {
+		noWait, cancel := context.WithCancel(context.Background())
+		cancel()
+		end.(func(context.Context))(noWait)
+	}
+}
+
+// begin starts a pass. end is that of volume.Set.RunImport.
+func (a *Service) begin(ctx context.Context, r api.BeginImport) (pass api.ImportPass, end func(context.Context), err error) {
 	if r.Source == "" || len(r.Source)+len(r.DiskID) > maxSourceName || r.SourceBytes < 0 {
-		return none, rules.Invalid("the source needs a name of 1 to %d bytes, and a size of 0 or more", maxSourceName)
+		return pass, nil, rules.Invalid("the source needs a name of 1 to %d bytes, and a size of 0 or more", maxSourceName)
 	}
 	if err = a.opt.Volumes.Refresh(); err == nil {
 		err = a.opt.Volumes.Require(rules.ImportPasses)
 	}
-	if r.Name = name; err == nil {
+	if err == nil && r.Plain {
+		err = a.opt.Volumes.Require(rules.ResumableImports)
+	}
+	sizeKnown := r.SizeBytes > 0 || r.SourceBytes > 0
+	if err == nil {
 		r.CreateVolume, err = chooseBlockSize(r.CreateVolume, r.SectorSize)
 	}
 	if err == nil {
 		r.SizeBytes, err = volumeSizeFor(r.CreateVolume, r.SourceBytes)
 	}
 	if err != nil {
-		return none, err
+		return pass, nil, err
 	}
 	state := a.opt.Catalog.State()
-	entry, absent := rules.Find(&state, name)
-	if absent != nil {
-		entry, err = a.createForPasses(ctx, r)
-	} else if err = cmp.Or(rules.AllowPass(entry), checkFixedSettings(entry, r.CreateVolume)); err == nil {
+	entry, absent := rules.Find(&state, r.Name)
+	if absent != nil || rules.InPlainImport(entry) {
+		return a.beginFirst(ctx, r, sizeKnown)
+	}
+	if err = cmp.Or(rules.AllowPass(entry, r.Plain), checkFixedSettings(entry, r.CreateVolume)); err == nil {
 		err = tryCompletion(&state, entry.ID, r.CreateVolume)
 	}
 	if err != nil {
-		return none, err
+		return pass, nil, err
 	}
-	return fleet.AskWith(ctx, a.opt.Fleet, entry.ID, fleet.Transfer, fleet.Node.StartPass, r)
+	return a.start(ctx, entry.ID, r, func() error { return nil })
 }
 
-func (a *Service) createForPasses(ctx context.Context, r api.BeginImport) (*catalog.Volume, error) {
+// start runs prepare, which may make this node the volume's Importer, and then starts a pass at the owner.
+func (a *Service) start(ctx context.Context, id uuid.UUID, r api.BeginImport, prepare func() error) (pass api.ImportPass, end func(context.Context), err error) {
+	end = a.opt.Volumes.RunImport(id)
+	if err = prepare(); err == nil {
+		pass, err = fleet.AskWith(ctx, a.opt.Fleet, id, fleet.Transfer, fleet.Node.StartPass, r)
+	}
+	if err != nil {
+		end(ctx)
+		return api.ImportPass{}, nil, err
+	}
+	return pass, end, nil
+}
+
+// beginFirst is begin for a name that is free, or that a plain import has.
+func (a *Service) beginFirst(ctx context.Context, r api.BeginImport, sizeKnown bool) (api.ImportPass, func(context.Context), error) {
 	entry, err := a.opt.VolumeVerbs.NewEntry(ctx, r.CreateVolume, settings.ForCreate(r.CreateVolume), nil)
 	if err != nil {
-		return nil, err
+		return api.ImportPass{}, nil, err
 	}
 	entry.Importer, entry.Protected = a.opt.Catalog.State().Node, false
-	entry.Import = catalog.Import{Updatable: true, Source: r.Source, Pass: uuid.New()}
-	return &entry, a.opt.Volumes.Create(entry, func(s *catalog.State) error { return tryCompletion(s, entry.ID, r.CreateVolume) })
+	entry.Import = catalog.Import{Updatable: true, Source: r.Source, Pass: uuid.New(), Plain: r.Plain}
+	earlier, err := a.findInterrupted(r.Name)
+	if err != nil {
+		return api.ImportPass{}, nil, err
+	} else if earlier != nil && canBecome(earlier, &entry, sizeKnown) && a.isIntact(ctx, earlier.ID) {
+		return a.resume(ctx, earlier.ID, &entry, r)
+	}
+	return a.start(ctx, entry.ID, r, func() error {
+		return a.opt.Volumes.Create(entry, func(s *catalog.State) error { return tryCompletion(s, entry.ID, r.CreateVolume) })
+	})
 }
 
 // checkFixedSettings refuses a request for what only a new volume can get.
@@ -105,14 +155,23 @@ func (a *Service) receivePass(ctx context.Context, r api.ImportImage, body io.Re
 	if err != nil {
 		return none, err
 	}
+	end := a.opt.Volumes.RunImport(v.ID)
+	defer end(ctx)
+	a.stopAwaiting(r.Pass)
 	entry := v.Entry()
-	if err := rules.CheckPass(entry, parsePass(r.Pass)); err != nil {
+	if err := a.claim(entry, parsePass(r.Pass)); err != nil {
 		return none, err
 	}
+	var size int64
 	report, finish := a.opt.Fleet.Operations.StartPhased("import", entry)
-	err = a.forwardDelta(ctx, entry, r, body, func(done int64) { report("", done, max(done, entry.Import.SourceBytes)) })
+	err = a.forwardDelta(ctx, entry, r, body, func(done int64) {
+		size = done
+		report("", done, max(done, entry.Import.SourceBytes))
+	})
 	if finish(err); err != nil {
 		return none, err
+	} else if entry.Import.Plain {
+		return a.commitPlain(ctx, v, r, size)
 	}
 	if err = a.opt.Volumes.Refresh(); err == nil {
 		_, err = a.opt.Volumes.Update(completion(v.ID, r.Volume))
@@ -121,6 +180,26 @@ func (a *Service) receivePass(ctx context.Context, r api.ImportImage, body io.Re
 		return none, fmt.Errorf("volume %s was imported, but not labelled, mapped or protected: %w", entry.Name, err)
 	}
 	return a.opt.VolumeVerbs.FinishNew(ctx, v.ID, settings.ForCreate(r.Volume))
+}
+
+// claim checks a pass. It makes this node the Importer of a first pass whose data arrives late, or
+// at another node than its beginning did.
+func (a *Service) claim(entry *catalog.Volume, pass uuid.UUID) error {
+	self := a.opt.Catalog.State().Node
+	if err := rules.CheckPass(entry, pass); err != nil || !entry.InFirstImport() {
+		return err
+	}
+	_, err := a.opt.Volumes.Update(func(s *catalog.State) error {
+		now := s.VolumeByID(entry.ID)
+		if now == nil {
+			return rules.Allow(now, rules.UpdateImport)
+		} else if err := rules.CheckPass(now, pass); err != nil {
+			return err
+		}
+		now.Importer, now.Import.Interrupted = self, time.Time{}
+		return nil
+	})
+	return err
 }
 
 // forwardDelta sends a delta to the owner in batches. An interruption wastes at most one, so those
@@ -147,15 +226,19 @@ func (a *Service) forwardDelta(ctx context.Context, entry *catalog.Volume, r api
 		if !full && record.Length > 0 {
 			continue
 		}
-		if err := a.opt.Fleet.AtOwner(ctx, entry.ID, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
-			return n.ApplyDelta(ctx, entry.ID.String(), r.Pass, batch)
-		}); err != nil {
+		if err := a.apply(ctx, entry.ID, r.Pass, batch...); err != nil {
 			return err
 		}
 		batch, bytes = nil, 0
 		report(record.End())
 	}
 	return nil
+}
+
+func (a *Service) apply(ctx context.Context, id uuid.UUID, pass string, records ...diskimage.DeltaRecord) error {
+	return a.opt.Fleet.AtOwner(ctx, id, fleet.Transfer, func(ctx context.Context, n fleet.Node) error {
+		return n.ApplyDelta(ctx, id.String(), pass, records)
+	})
 }
 
 func parsePass(text string) uuid.UUID {

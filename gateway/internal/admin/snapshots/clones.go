@@ -56,7 +56,7 @@ func (a *Service) clone(ctx context.Context, parent *volume.Volume, r api.CloneV
 	draft := a.opt.Catalog.State()
 	var earlier *catalog.Volume // what an earlier attempt may have created
 	if api.IsIdempotent(ctx) {
-		earlier = draft.Volume(r.Name)
+		earlier = rules.NameHolder(&draft, r.Name)
 	}
 	from, err := cloneSource(&draft, parent, r.Snapshot, earlier)
 	if err != nil {

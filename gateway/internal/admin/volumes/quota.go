@@ -66,7 +66,7 @@ func (a *Service) resize(ctx context.Context, v *volume.Volume, size int64) erro
 }
 
 func addClaim(s *catalog.State, scope api.Scope, claim catalog.QuotaClaim, now time.Time) error {
-	if s.Volume(claim.Volume) != nil && s.VolumeByID(claim.For) == nil { // a retry needs no room to learn this
+	if rules.NameHolder(s, claim.Volume) != nil && s.VolumeByID(claim.For) == nil { // a retry needs no room to learn this
 		return rules.Conflict("volume %q already exists: choose another name", claim.Volume).Because(api.ReasonAlreadyExists)
 	}
 	s.QuotaClaims = slices.DeleteFunc(s.QuotaClaims, func(c catalog.QuotaClaim) bool { return !c.Counts(now) })

@@ -177,7 +177,7 @@ func (a *Service) Restorable(ctx context.Context, from string) ([]api.RestoreVol
 			continue
 		}
 		name := cmp.Or(v.Name, "unnamed")
-		if state.Volume(name) != nil || taken[name] {
+		if rules.NameHolder(&state, name) != nil || taken[name] {
 			name = fmt.Sprintf("%.55s-%.8s", name, v.ID)
 		}
 		taken[name] = true

@@ -53,7 +53,7 @@ func (a *Service) NewEntry(ctx context.Context, r api.CreateVolume, p settings.P
 	if err == nil && p.Encrypt {
 		err = a.opt.Stores.RequireKey(ctx, "")
 	}
-	if err == nil && entry.Pinned && !a.opt.Config.Cluster.Witness && state.Volume(r.Name) == nil { // a repeated request needs no more space
+	if err == nil && entry.Pinned && !a.opt.Config.Cluster.Witness && rules.NameHolder(&state, r.Name) == nil { // a repeated request needs no more space
 		if err := a.opt.Engine.CheckCacheSpace(entry.SizeBytes); err != nil {
 			return entry, rules.Conflict("cannot pin volume %s: %w", r.Name, err).Because(api.ReasonNoCacheSpace)
 		}

@@ -309,6 +309,24 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#guard_lifted
       - {alertname: IsergateGuardLifted, eval_time: 40m, exp_alerts: []}
 
+  - name: ImportForgotten
+    interval: 1m
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="import_interrupted",severity="notice"}
+        values: 1x129
+      - series: isergate_problems{job="isergate",instance="a",code="import_interrupted",severity="warning"}
+        values: 0x9 1x29 0x90
+    alert_rule_test:
+      - {alertname: IsergateImportForgotten, eval_time: 14m, exp_alerts: []}
+      - alertname: IsergateImportForgotten
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: isergate, code: import_interrupted}
+            exp_annotations:
+              summary: An interrupted import has kept its data for a week in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#import_interrupted
+      - {alertname: IsergateImportForgotten, eval_time: 40m, exp_alerts: []}
+
   - name: PurgeSuspended
     interval: 1m
     input_series:

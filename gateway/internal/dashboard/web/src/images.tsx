@@ -4,7 +4,7 @@ import { call, save, send, url } from "./api";
 import { EncryptionField, encryptionOf } from "./encryption";
 import { Action, Field, Select, type Values } from "./form";
 import { bytes } from "./format";
-import type { Overview } from "./types";
+import type { Overview, Volume } from "./types";
 
 declare global {
   interface Window {
@@ -18,7 +18,7 @@ export function ImportImage({ overview }: { overview: Overview }) {
     if (!file.current) throw new Error("choose an image");
     const name = value("name").trim();
     // A browser may hide an error that arrives during an upload, so check the likeliest one first.
-    if ((await call("GET /v1/overview")).volumes.some((v) => v.name === name))
+    if ((await call("GET /v1/overview")).volumes.some((v) => v.name === name && v.state !== "importing"))
       throw new Error(`volume ${name} already exists: choose another name`);
     const { encrypt, unencrypted } = encryptionOf(value);
     const query = {
@@ -26,6 +26,7 @@ export function ImportImage({ overview }: { overview: Overview }) {
       format: value("format"),
       encrypt: String(encrypt),
       unencrypted: String(unencrypted),
+      resumable: "true",
     };
     await send("PUT /v1/volumes/{name}/image", query, file.current);
     location.hash = url`/volumes/${name}`;
@@ -42,6 +43,34 @@ export function ImportImage({ overview }: { overview: Overview }) {
       <Select label="Format" name="format" options={{ "": "Detect", raw: "raw", qcow2: "qcow2" }} />
       <EncryptionField overview={overview} />
       <p>Keep this tab open. You may close the dialog and follow the progress on the overview.</p>
+      <p>To resume an interrupted import, import the image again under the same name.</p>
+    </Action>
+  );
+}
+
+/** Deletes a volume that has never held a whole disk. */
+export function DiscardImport({ volume: v }: { volume: Volume }) {
+  async function submit() {
+    const name = v.uuid;
+    if (!(await call("GET /v1/volumes/{name}", { name })).unfinished_import)
+      throw new Error("the import has finished meanwhile, so nothing was discarded");
+    // Without purge, the gateway destroys the data only if the import is still unfinished.
+    await call("DELETE /v1/volumes/{name}", { name }, { purge: false });
+    location.hash = "/volumes";
+  }
+  const running = !v.unfinished_import?.interrupted;
+  return (
+    <Action
+      label="Discard import"
+      title={`Discard the import of ${v.name}`}
+      kind="danger"
+      confirm={running ? v.name : undefined}
+      submit={submit}
+    >
+      <p>
+        This {running && "stops the import, and "}deletes the {bytes(v.object_bytes)} that{" "}
+        {running ? "it" : "the import"} has uploaded. The source is not changed.
+      </p>
     </Action>
   );
 }
