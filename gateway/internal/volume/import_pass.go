@@ -199,18 +199,34 @@ func (v *Volume) ApplyDelta(ctx context.Context, pass uuid.UUID, records []diski
 		if pass != uuid.Nil && v.Entry().Import.Finished == pass && last.Kind == diskimage.DeltaEnd {
 			return v.repeatEnd(ctx, term)
 		}
-		w, err := v.passWriter(ctx, term, pass)
-		if block := int64(v.blockSize); err == nil && last.End() > v.Entry().SizeBytes {
-			err = v.extend(ctx, (last.End()+block-1)/block*block)
-		}
-		if err == nil {
-			err = w.Apply(ctx, slices.DeleteFunc(slices.Clone(records), func(r diskimage.DeltaRecord) bool { return r.Length == 0 }))
-		}
-		if err != nil || last.Kind != diskimage.DeltaEnd {
+		if err := rules.CheckPass(v.Entry(), pass); err != nil {
 			return err
 		}
-		return v.finishPass(ctx, w, pass, last.Offset)
+		// An outage of the bucket is back-pressure. Each attempt during it would take a snapshot in vain.
+		if since, reason := v.set.opt.Buckets.Outage(v.Entry().Bucket); since != nil {
+			return api.Errorf(api.CodeTimeout, "bucket unreachable: %s", reason)
+		}
+		err := v.applyDelta(ctx, term, pass, records)
+		if errors.Is(err, objectstore.ErrTransient) || errors.Is(err, objectstore.ErrUnknown) {
+			return api.Errorf(api.CodeTimeout, "bucket unreachable: %v", err)
+		}
+		return err
 	})
+}
+
+func (v *Volume) applyDelta(ctx context.Context, term passTerm, pass uuid.UUID, records []diskimage.DeltaRecord) error {
+	last := records[len(records)-1]
+	w, err := v.passWriter(ctx, term, pass)
+	if block := int64(v.blockSize); err == nil && last.End() > v.Entry().SizeBytes {
+		err = v.extend(ctx, (last.End()+block-1)/block*block)
+	}
+	if err == nil {
+		err = w.Apply(ctx, slices.DeleteFunc(slices.Clone(records), func(r diskimage.DeltaRecord) bool { return r.Length == 0 }))
+	}
+	if err != nil || last.Kind != diskimage.DeltaEnd {
+		return err
+	}
+	return v.finishPass(ctx, w, pass, last.Offset)
 }
 
 // repeatEnd deletes what a plain import has left, once that is listed as complete.

@@ -5,6 +5,7 @@ import { EncryptionField, encryptionOf } from "./encryption";
 import { awaitsUpgrade, parseLabels } from "./fleet";
 import { Action, Field, Lines, Select, SizeField, sizeOf, type Progress, type Values } from "./form";
 import { bytes } from "./format";
+import { DiscardImport } from "./images";
 import { DeleteVolume, Undelete } from "./jobs";
 import { usePoll } from "./live";
 import { DurabilityField, policyChange, PolicyFields } from "./policy";
@@ -111,6 +112,7 @@ export function MapDisk({ name }: { name: string }) {
 }
 
 export function VolumeActions({ volume: v, overview }: { volume: Volume; overview: Overview }) {
+  if (v.unfinished_import) return <DiscardImport volume={v} />;
   if (v.trash)
     return (
       <>
