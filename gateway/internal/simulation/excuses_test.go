@@ -136,6 +136,10 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return t.excuseOfAny(simTurn.snapshotExcuse, t.hasMappedSnapshot)
 	case p.ID == "node_impaired:node_not_joined": // a fenced volume gets no new replica
 		return t.excuseOfAny(simTurn.volumeExcuse, (*modelCopy).mayFail)
+	case p.ID == "node_impaired:site_record_failing": // another site's history in the mirror looks like a newer one
+		return t.excuseOfAny(simTurn.mirrorExcuse, func(c *modelCopy) bool {
+			return c.takenOverIn(t.otherBucket(c.bucket)) && strings.Contains(p.Detail, "continue volume "+c.listed.Name+" from")
+		})
 	case p.ID == "mirror_behind:site:promoted" && role.URL != "":
 		return "promoted without a mirror"
 	case strings.HasSuffix(p.ID, ":unmirrored") && slices.ContainsFunc(t.site.copies, livesInMirror):

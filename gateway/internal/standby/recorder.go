@@ -41,7 +41,7 @@ type Recorder struct {
 
 	verified sync.Map // a *verification by URL
 
-	reported bool // site_record_failing is open; only report uses it
+	reported string // the text of site_record_failing while it is open; only report uses it
 
 	mu     sync.Mutex // guards copies
 	copies map[Destination]*recordCopy
@@ -127,18 +127,23 @@ func (r *Recorder) current(responsible bool) (current, left []*recordCopy) {
 // report keeps site_record_failing open while any bucket refuses the record.
 func (r *Recorder) report(current []*recordCopy) {
 	for _, c := range current {
-		if job := c.task.Status(); job.Lasting || errors.Is(job.Err, errOlder) {
-			if !r.reported {
-				r.opt.Event("warning", "site_record_failing", uuid.Nil, fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(c.URL), explain(c.URL, job.Err)))
-			}
-			r.reported = true
-			return
+		job := c.task.Status()
+		older := errors.Is(job.Err, errOlder)
+		if !job.Lasting && !older {
+			continue
 		}
+		text := fmt.Sprintf("cannot store the site's record in %s: %s", api.ReadableURLs(c.URL), explain(c.URL, job.Err))
+		namesNextVolume := older && text != r.reported
+		if r.reported == "" || namesNextVolume {
+			r.opt.Event("warning", "site_record_failing", uuid.Nil, text)
+			r.reported = text
+		}
+		return
 	}
-	if r.reported {
+	if r.reported != "" {
 		r.opt.Event("info", "site_record_stored", uuid.Nil, "the site's record is no longer refused")
 	}
-	r.reported = false
+	r.reported = ""
 }
 
 // refusal is a failure in a bucket that has just been listed.

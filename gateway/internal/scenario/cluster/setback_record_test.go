@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -78,6 +79,35 @@ func TestOldDisksKeepTheNewerRecord(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRefusedRecordNamesTheNextOlderVolume(t *testing.T) {
+	RunLoneSite(t, SharedKey, func(t *testing.T, p *SitePair) {
+		ctx, a := t.Context(), p.A.Client
+		p.Create(p.A, "w", "")
+		NoError(t, a().Drain(ctx))
+		restore := p.A.BackUp(WholeMachine, p.A.Nodes...)
+		NoError(t, ErrorOf(a().ChangeVolume(ctx, "w", api.ChangeVolume{SizeBytes: new(int64(2 << 20))})))
+		p.Store('b')
+		restore()
+		NoError(t, p.A.Start())
+		wantNamed := func(name string) {
+			t.Helper()
+			NoError(t, RetrySimulated(func() error {
+				health, err := a().Health(ctx)
+				names := func(x api.Problem) bool { return strings.Contains(x.Detail, "continue volume "+name+" from") }
+				if err == nil && !slices.ContainsFunc(health.Problems, names) {
+					return fmt.Errorf("no problem names volume %s: %+v", name, health.Problems)
+				}
+				return err
+			}))
+		}
+		wantNamed("v")
+		p.Disk.Session.Close()
+		NoError(t, a().UnmapLUN(ctx, IQN, 0))
+		NoError(t, a().DeleteVolume(ctx, "v", api.DeleteVolume{Lost: true}))
+		wantNamed("w")
+	})
 }
 
 func TestCurrentDisksRecordAfterARestart(t *testing.T) {
