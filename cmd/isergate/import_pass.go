@@ -62,10 +62,14 @@ func (c *cli) importPass(ctx context.Context, node *api.Client, path string, o d
 		if failed := (*api.SourceError)(nil); errors.As(err, &failed) {
 			err = imageError(path, failed.Err)
 		}
-		if begin.Plain {
-			c.warn(`the gateway keeps what it has received: repeat the command to resume, or discard it with "isergate volume delete %s"`, r.Name)
-		} else {
+		const kept = `the gateway keeps what it has received: repeat the command to resume, or run "isergate volume delete %s"`
+		switch {
+		case !begin.Plain:
 			c.warn("volume %s cannot be used until a pass has finished: repeat the command to resume", r.Name)
+		case ctx.Err() != nil:
+			c.warn(kept, r.Name)
+		case api.CodeOf(err) != api.CodeConflict: // a conflict has its own advice, and the volume may be gone
+			err = fmt.Errorf("%w; "+kept, err, r.Name)
 		}
 		return none, err
 	}
@@ -185,4 +189,12 @@ func importSummary(i *api.VolumeImport) string {
 		text += "; the source was in use, so the disk may be inconsistent"
 	}
 	return text
+}
+
+// importMark follows the state of an unfinished import in a list.
+func importMark(v api.Volume) string {
+	if v.UnfinishedImport == nil {
+		return ""
+	}
+	return ", " + size(v.ObjectBytes) + " uploaded"
 }

@@ -47,11 +47,8 @@ func plainState(v api.Volume) string {
 	if !known {
 		text = strings.ToUpper(v.State[:1]) + v.State[1:]
 	}
-	if u := v.UnfinishedImport; u != nil && v.State == "importing" {
-		if !u.Interrupted.IsZero() {
-			text = "Import interrupted"
-		}
-		return text + ", " + size(v.ObjectBytes) + " uploaded"
+	if u := v.UnfinishedImport; u != nil && v.State == "importing" && !u.Interrupted.IsZero() {
+		return "Import interrupted"
 	}
 	if text != "Online" {
 		return text

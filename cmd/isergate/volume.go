@@ -175,7 +175,7 @@ func printVolumes(w io.Writer, volumes []api.Volume, details bool) {
 		if details {
 			row(w, v.Name, size(v.SizeBytes), v.Policy.Ack, v.Policy.Flush, v.Policy.OnUnmet, stateWord(v)+lossMark(v), contractWord(v), survives, owner, size(v.DirtyBytes), mappings(v.Mappings, true))
 		} else {
-			row(w, v.Name, size(v.SizeBytes), plainState(v)+lossMark(v), presetOf(v), survives, owner, size(v.DirtyBytes), mappings(v.Mappings, false))
+			row(w, v.Name, size(v.SizeBytes), plainState(v)+importMark(v)+lossMark(v), presetOf(v), survives, owner, size(v.DirtyBytes), mappings(v.Mappings, false))
 		}
 	}
 }

@@ -436,5 +436,5 @@ func importReason(entry *catalog.Volume, uploaded int64) string {
 	case entry.Import.Interrupted.IsZero():
 		return fmt.Sprintf("its import has uploaded %s: %s", done, rules.PassAdvice(entry))
 	}
-	return fmt.Sprintf(`its import has stopped after uploading %s: repeat %q to resume, or discard it with "isergate volume delete %s"`, done, command, entry.Name)
+	return fmt.Sprintf(`the import stopped after uploading %s: repeat %q to resume, or discard it with "isergate volume delete %s"`, done, command, entry.Name)
 }

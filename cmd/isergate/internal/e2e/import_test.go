@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 func TestImportAndExport(t *testing.T) {
@@ -97,7 +99,8 @@ func TestImportOfOtherImages(t *testing.T) {
 func TestKilledImportResumes(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, "--open").start()
-	disk := bytes.Repeat(halfImage, 40)
+	disk := bytes.Repeat(halfImage, 40) // more than a stream reads ahead
+	_, _ = rand.Read(disk[:8<<20])
 	cmd := exec.CommandContext(t.Context(), g.program, "volume", "import", "-", "v", "--format", "raw", "--api", g.api())
 	cmd.Env = g.env
 	pipe, err := cmd.StdinPipe()
@@ -262,4 +265,32 @@ func TestRestoreWithNewIdentity(t *testing.T) {
 			t.Errorf("after another restore and a restart: %q, want %q", got, renewed)
 		}
 	})
+}
+
+func TestImportWithLastRelease(t *testing.T) {
+	released := testtier.LastRelease().Binary(t)
+	t.Parallel()
+	g := newGateway(t, "--open")
+	disk := string(bytes.Repeat(halfImage, 2))
+	image := g.putFile("image", disk)
+	importWith := func(program, name string) {
+		t.Helper()
+		r := execute(t, g.env, program, "volume", "import", image, name, "--format", "raw", "--api", g.api())
+		if r.code != exitOK || g.run("volume", "export", name, "-") != disk || len(g.snapshots(name)) > 0 {
+			t.Fatalf("volume %s: %+v", name, r)
+		}
+	}
+	g.program = released
+	g.start()
+	importWith(binary, "older-gateway")
+	g.stop()
+	g.program = binary
+	g.start()
+	importWith(binary, "older-level")
+	g.run("upgrade", "finalize")
+	importWith(released, "older-command")
+	if status, reply := g.callAPI("POST", "/v1/volumes/interrupted/import", `{"source":"disk","source_bytes":8388608,"plain":true}`); status != 200 {
+		t.Fatal(reply)
+	}
+	importWith(released, "interrupted")
 }

@@ -394,3 +394,17 @@ func TestPlainImportIsQuietUnderTheDeletionDelay(t *testing.T) {
 		s.mustBeExact()
 	})
 }
+
+func TestRebuildLeavesOutAnInterruptedImport(t *testing.T) {
+	RunWorld(t, 9, func(w *SimWorld) {
+		s := newPlainSite(w, SiteOptions{}, 64)
+		NoError(s.t, ErrorOf(s.via.CreateVolume(s.ctx, api.CreateVolume{Name: "whole", SizeBytes: 1 << 20})))
+		s.interrupt()
+		time.Sleep(5 * time.Minute)
+		s.Wipe()
+		time.Sleep(10 * time.Minute)
+		s.via = w.NewSite("b", s.Options).Client()
+		NoError(s.t, ErrorOf(s.via.PromoteSite(s.ctx, api.PromoteSite{Rebuild: &api.RebuildSite{}})))
+		s.mustList("whole")
+	})
+}
