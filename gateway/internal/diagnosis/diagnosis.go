@@ -22,6 +22,8 @@ const (
 	minSlowTime = time.Second
 	// slowMiss is the wait of a cache miss from which the bucket is to blame. Hosted stores take 20 to 150 ms.
 	slowMiss = 200 * time.Millisecond
+	// manyMisses is the share of the reads from which the cache matters even if the bucket is slow.
+	manyMisses = 0.25
 	// usableCache is the share of the read cache that volumes can fill.
 	usableCache = 0.9
 )
@@ -162,7 +164,11 @@ func (in *Input) misses() finding {
 	share := min(1, float64(c[MissBytes])/float64(max(1, c[ReadBytes])))
 	each := time.Duration(float64(min(c[BucketWait], c[Time+Reads])) / max(1, share*float64(c[Count+Reads])))
 	if each >= slowMiss {
-		return finding{api.CauseS3, fmt.Sprintf("waiting for a slow bucket: a cache miss takes %s", spell(each)), checkBucket + "."}
+		remedy := checkBucket + "."
+		if share >= manyMisses { // they may be what saturates the link
+			remedy = fmt.Sprintf("%s; as %.0f%% of the reads miss, a larger read cache may help too.", checkBucket, 100*share)
+		}
+		return finding{api.CauseS3, "waiting for a slow bucket: a cache miss takes " + spell(each), remedy}
 	}
 	f := finding{cause: api.CauseReadCache, reason: fmt.Sprintf("waiting for the bucket: %.0f%% miss the read cache", max(1, 100*share))}
 	usage, data := in.Cache()

@@ -47,6 +47,8 @@ func TestDiagnose(t *testing.T) {
 		{"filling cache", missing, cached(4, 1), api.CauseReadCache, "still filling"},
 		{"cold cache", missing, cached(40, 1), api.CauseReadCache, "isergate volume prefetch v"},
 		{"failed cache", missing, cached(0, 0), api.CauseReadCache, "on node gw1 is out of use"},
+		{"a slow bucket and many misses", missing, func(in *Input) { in.Counters[Count+Reads] = 20 }, api.CauseS3, "400 ms. Check the store and the link to it; as 50%"},
+		{"a slow bucket and few misses", missing, func(in *Input) { in.Counters[MissBytes] = 100 }, api.CauseS3, "400 ms. Check the store and the link to it."},
 		{"outage", missing, func(in *Input) { in.Volume.BucketDownSince = new(time.Now()) }, api.CauseS3, "unreachable"},
 		{"a lagging replica", committing, nil, api.CauseReplication, "of nodes gw2 and gw3; gw3 is furthest behind."},
 		{"an absent replica", committing, func(in *Input) { in.Volume.Replicas[2].InSync = false }, api.CauseReplication, "of node gw2."},
