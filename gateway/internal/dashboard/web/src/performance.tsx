@@ -151,8 +151,8 @@ function CacheSizes({ charts: c }: { charts: Charts }) {
         <>
           <Facts of={Object.fromEntries(rows)} />
           <p class="footnote">
-            Other sizes are estimated from a sample of this period's reads. <a href="#/cost">Cost</a> has the
-            price of the misses, and recommends a size.
+            Other sizes are estimated from a sample of this period's reads, and are too low after few reads.{" "}
+            <a href="#/cost">Cost</a> says whether there were enough, and recommends a size.
           </p>
         </>
       ) : (
