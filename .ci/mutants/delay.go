@@ -12,6 +12,13 @@ func init() {
 			test: simulated,
 		},
 		{
+			name: "theft: every snapshot is the thief's own",
+			file: "gateway/internal/admin/guards/table.go",
+			from: "return caller == cmp.Or(info.TakenBy, api.LoginLinkCaller)",
+			to:   `return cmp.Or(info.TakenBy, caller) != ""`,
+			test: test{pkg: "./gateway/internal/scenario/volumes", run: "TestOnlyATokensOwnSnapshotsGoUnannounced"},
+		},
+		{
 			name: "theft: a history is shortened at once",
 			file: volume + "past.go",
 			from: "case delay > 0 && keep < old:",

@@ -38,15 +38,14 @@ func (c *cli) problem() *cobra.Command {
 		Use: "acknowledge ID [VOLUME...]", Aliases: []string{"ack"}, Args: cobra.MinimumNArgs(1),
 		Short: "Close guard_lifted, or writes_lost or purge_suspended for all volumes or the named ones",
 		RunE: c.asks(func(ctx context.Context, node *api.Client, args []string) error {
-			volumes := args[1:]
-			var seen api.Problem
-			if len(volumes) == 0 {
+			seen := api.Problem{Volumes: args[1:]}
+			if len(args) == 1 {
 				h, err := node.Health(ctx)
 				if err != nil {
 					return err
 				}
 				if i := slices.IndexFunc(h.Problems, func(p api.Problem) bool { return p.ID == args[0] }); i >= 0 {
-					seen, volumes = h.Problems[i], h.Problems[i].Volumes
+					seen = h.Problems[i]
 				}
 			}
 			request, lifted := api.AcknowledgeProblem{Volumes: args[1:]}, args[0] == string(api.ProblemGuardLifted)
@@ -60,9 +59,9 @@ func (c *cli) problem() *cobra.Command {
 				return c.done("Acknowledged. %s", seen.Summary)
 			}
 			if args[0] == string(api.ProblemPurgeSuspended) {
-				return c.done("Resumed the purge of deleted %s.", units.Names("volume", volumes))
+				return c.done("Resumed the purge of %s.", seen.DescribeVolumes())
 			}
-			return c.done("Acknowledged the lost writes of %s.", units.Names("volume", volumes))
+			return c.done("Acknowledged the lost writes of %s.", seen.DescribeVolumes())
 		}),
 	}
 	act := func(use, short, done string, do func(*api.Client, context.Context, string) error) *cobra.Command {

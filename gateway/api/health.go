@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"github.com/isergate/isergate/gateway/units"
 )
 
 // HealthService is implemented by a Service that lists the problems of its whole cluster.
@@ -127,7 +129,7 @@ type Problem struct {
 	Bucket   string   `json:"bucket,omitempty"`  // URL
 	Schedule string   `json:"schedule,omitempty"`
 
-	// Trashed has those of Volumes that are in the trash, unless the problem is acknowledged by volume.
+	// Trashed has those of Volumes that are in the trash.
 	Trashed []string `json:"trashed,omitempty"`
 
 	LastLoss time.Time `json:"last_loss,omitzero"` // of writes_lost; for guard_lifted, the time of its newest entry
@@ -144,6 +146,15 @@ func (p Problem) LiveVolumes() []string {
 		_, trashed := slices.BinarySearch(p.Trashed, name)
 		return trashed
 	})
+}
+
+// DescribeVolumes returns a phrase that names the affected volumes, and counts the entries of the trash.
+func (p Problem) DescribeVolumes() string {
+	live := p.LiveVolumes()
+	if len(live) == 0 && len(p.Trashed) > 0 {
+		return TrashEntries(len(p.Trashed)) + " in the trash"
+	}
+	return AndTrash(units.Names("volume", live), len(p.Trashed))
 }
 
 // Advice returns the next step and its command as one text.

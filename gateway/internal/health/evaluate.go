@@ -213,25 +213,19 @@ func (f *finding) began(at *time.Time) *finding {
 	return f
 }
 
-// finish only counts the entries of the trash, unless the operator has to acknowledge each.
 func (f *finding) finish(trashed map[string]bool) api.Problem {
 	slices.Sort(f.Volumes)
 	f.Volumes = slices.Compact(f.Volumes)
 	for _, name := range f.Volumes {
-		if trashed[name] && f.Action != api.ActionAcknowledge {
+		if trashed[name] {
 			f.Trashed = append(f.Trashed, name)
 		}
 	}
-	named := f.LiveVolumes()
-	phrase := api.AndTrash(units.Names("volume", named), len(f.Trashed))
-	if len(named) == 0 && len(f.Trashed) > 0 {
-		named, phrase = f.Trashed, api.TrashEntries(len(f.Trashed))+" in the trash"
-	}
 	if f.summarize != nil {
-		f.Summary = f.summarize(phrase)
+		f.Summary = f.summarize(f.DescribeVolumes())
 	}
 	if f.takesVolume {
-		f.Command += " " + named[0]
+		f.Command += " " + append(f.LiveVolumes(), f.Trashed...)[0]
 	}
 	return f.Problem
 }
@@ -422,7 +416,7 @@ func (e *evaluation) keyMissing(node string) *finding {
 func (e *evaluation) records(v *api.Volume) {
 	if v.Trash != nil && v.Trash.Suspended {
 		e.add(api.ProblemPurgeSuspended, "", v.Name, "", advice{
-			"The purge of deleted %s is suspended, because the site's role has changed without a verified handover.",
+			"The purge of %s is suspended, because the site's role has changed without a verified handover.",
 			"Undelete the volumes that are still needed. Then acknowledge this problem, and the others are purged when they are due.", "volume list --deleted",
 		})
 	}

@@ -134,9 +134,9 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		}
 	}
 	out.Warnings = slices.Concat(out.Warnings, site.Warnings(), imported.Warnings)
-	if lost := a.withLostWrites(out.Volumes); len(lost) > 0 {
+	if lost := a.withLostWrites(out.Volumes); len(lost.Volumes) > 0 {
 		out.Lossless = false
-		out.Warnings = append(out.Warnings, "acknowledged writes may be lost on "+units.Names("volume", lost)+`: see "isergate problem list"`)
+		out.Warnings = append(out.Warnings, "acknowledged writes may be lost on "+lost.DescribeVolumes()+`: see "isergate problem list"`)
 	}
 	active := catalog.Standby{Role: catalog.Publishing, Term: role.Term, Claim: role.Claim}
 	if role.Rebuild != uuid.Nil && site.Term == 0 { // it had no standby
@@ -186,13 +186,17 @@ func (t *takeover) prepareImport(ctx context.Context, url string) (_ api.Export,
 	return t.site.Export, append(leftOut, inherited...), err
 }
 
-func (a *Service) withLostWrites(volumes []api.PromotedVolume) (names []string) {
+func (a *Service) withLostWrites(volumes []api.PromotedVolume) (lost api.Problem) {
 	for _, v := range volumes {
 		if v.Error == "" && a.opt.Ledger.LostWrites(uuid.MustParse(v.UUID)) != nil {
-			names = append(names, v.Name)
+			lost.Volumes = append(lost.Volumes, v.Name)
+			if v.Trashed {
+				lost.Trashed = append(lost.Trashed, v.Name)
+			}
 		}
 	}
-	return names
+	slices.Sort(lost.Trashed)
+	return lost
 }
 
 // urgent lets a promotion's requests go before the background work of the volumes that it has restored.

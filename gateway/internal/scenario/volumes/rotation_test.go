@@ -205,7 +205,25 @@ func TestRotationStaysQuietAfterARebuild(t *testing.T) {
 		if got := out.DescribeVolumes(); err != nil || got != "1 volume (and 1 entry in the trash)" {
 			t.Fatalf("rebuilt %s: %v", got, err)
 		}
+		h, err := p.B.Client().Health(t.Context())
+		NoError(t, err)
+		for _, problem := range h.Problems {
+			out.Warnings = append(out.Warnings, problem.Summary)
+		}
+		if text := fmt.Sprint(out.Warnings); strings.Contains(text, ".deleted-") || !strings.Contains(text, "The purge of 1 entry in the trash") {
+			t.Errorf("the rebuild reports %s", text)
+		}
 		p.B.Nodes[0].WantReply(backup, "DELETE"+snapshotsOfV+"/new", nil, "")
 		(&DelayedSite{WorldSite: p.B, T: t, Socket: p.B.Client()}).WantLifted("")
+	})
+}
+
+func TestDeletingAnImportsSnapshotRaisesNoAlarm(t *testing.T) {
+	RunWorld(t, 1, func(w *SimWorld) {
+		s := newPassSite(w, SiteOptions{Configure: func(c *config.Config) { c.DeletionDelay = DeletionDelay }}, 1)
+		snapshot, delayed := s.mustPass().Import.Snapshot, &DelayedSite{WorldSite: s.WorldSite, T: s.t, Socket: s.via}
+		delayed.Call(s.NewToken(api.CreateAccessToken{Name: "mover", Role: api.RoleOperator}), "DELETE"+snapshotsOfV+"/"+snapshot, nil, "")
+		delayed.WantTrash("v." + snapshot)
+		delayed.WantLifted("")
 	})
 }
