@@ -38,7 +38,8 @@ func CheckSameCluster(c *config.Config, token string) error {
 		}
 	}
 	if !slices.Contains(authorities, given.Authority) {
-		return rules.Conflict("this node was not set up for the cluster that issued the token: check where the token is from")
+		return rules.Conflict("this node was not set up for the cluster that issued the token: check where the token is from; " +
+			"if the site was rebuilt and this node has a new data disk, give --existing-site in place of --if-not-exists")
 	}
 	return nil
 }

@@ -162,7 +162,7 @@ func (c *cli) newSetup(flags *pflag.FlagSet) *setup {
 	flags.StringVar(&s.credentialsFile, "credentials-file", "", "file with S3 keys (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
 	flags.StringArrayVar(&s.assignments, "set", nil, "set any configuration key, as `KEY=VALUE`; may be repeated")
 	flags.BoolVar(&s.encrypt, "encrypt", false, "encrypt new volumes by default (encryption.default)")
-	flags.BoolVar(&s.existingSite, "existing-site", false, "with --key-file: fail if the bucket holds no site, and renew the files of a node with a new data disk")
+	flags.BoolVar(&s.existingSite, "existing-site", false, "renew the files of a node with a new data disk; with --key-file, also fail if the bucket holds no site")
 	flags.BoolVar(&s.witness, "witness", false, "vote and journal only, beside two servers")
 	flags.BoolVar(&s.shareBucket, "share-bucket", false, "set up a new site although another site uses the bucket prefix")
 	for _, f := range keyFlags {
@@ -185,7 +185,7 @@ func (s *setup) errConfigured(file string) error {
 		return fmt.Errorf("%s exists, and init overwrites nothing: edit it, use another --dir, or add --if-not-exists to compare it; "+
 			"to rebuild a site on a new data disk, add --existing-site", file)
 	}
-	return fmt.Errorf("%s exists, and init overwrites nothing. If this node has a new data disk, add --replace NODE. "+
+	return fmt.Errorf("%s exists, and init overwrites nothing. If this node has a new data disk, add --replace NODE, or --existing-site after a rebuild. "+
 		"If it is set up and has not joined yet, start it. Otherwise stop it, and move %s aside", file, s.dir)
 }
 

@@ -36,8 +36,8 @@ func (s *setup) checkFlags() error {
 	if s.replace != "" && !s.flags.Changed("join") {
 		return errors.New(`--replace needs --join, with a token of "isergate cluster token --keys"`)
 	}
-	if s.existingSite && s.masterKeys == (config.Encryption{}) {
-		return errors.New("--existing-site needs --key-file or --key-command")
+	if s.existingSite && s.masterKeys == (config.Encryption{}) && !s.flags.Changed("join") {
+		return errors.New("--existing-site needs --key-file, --key-command or --join")
 	}
 	if err := checkAddress(s.address); err != nil {
 		return fmt.Errorf("--address: %w", err)

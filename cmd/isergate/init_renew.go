@@ -119,7 +119,7 @@ func (s *setup) renewsCredentials() bool {
 
 // renewBucketAccess clears the way for new credentials. A rebuild that is given none uses the old ones.
 func (s *setup) renewBucketAccess(credentials []byte) error {
-	if s.earlier == nil || credentials == nil && (s.existingSite || !s.renewsCredentials()) {
+	if s.earlier == nil || credentials == nil && (s.join == "" || !s.renewsCredentials()) {
 		return nil
 	}
 	if err := s.setAsideUnless(sitesetup.Credentials, credentials); err != nil {
