@@ -416,7 +416,7 @@ func (e *evaluation) keyMissing(node string) *finding {
 func (e *evaluation) records(v *api.Volume) {
 	if v.Trash != nil && v.Trash.Suspended {
 		e.add(api.ProblemPurgeSuspended, "", v.Name, "", advice{
-			"The purge of %s is suspended, because the site's role has changed without a verified handover.",
+			"The purge of %s is suspended, because the site was rebuilt, or has changed its role without a verified handover.",
 			"Undelete the volumes that are still needed. Then acknowledge this problem, and the others are purged when they are due.", "volume list --deleted",
 		})
 	}
