@@ -56,6 +56,7 @@ var parts = []part{
 	{name: "lab-postgresql", tier: testtier.Lab, match: ` TestLinuxPostgreSQL`},
 	{name: "lab", tier: testtier.Lab},
 	{name: "site", release: true, lane: alone, tier: testtier.Soak, match: ` TestReferenceSiteRuns`},
+	{name: "first-year", release: true, tier: testtier.Soak, match: ` TestFirstYear$`},
 	{name: "soak-cluster", tier: testtier.Soak, match: `/e2e .*(Nemesis|Failovers|OwnerKilled|Forwarded)`},
 	{name: "soak-cluster-init", release: true, tier: testtier.Soak, again: true, env: []string{initLease}},
 	{name: "soak-node", tier: testtier.Soak, match: `/(e2e|campaign) `},

@@ -9,12 +9,11 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
-// guideSite sets up the processes of TestReferenceSiteRuns with the production guide. Its machines are
-// directories, so that the test can measure the gateways and be their hosts. testdata/machine.sh stands
+// guideSite sets up real processes with the commands of the production guide. Its machines are
+// directories, so that a test can measure the gateways and be their hosts. testdata/machine.sh stands
 // in for apt, ssh and systemd; siteLab has the real ones.
 type guideSite struct {
 	t      *testing.T
@@ -28,7 +27,7 @@ type guideSite struct {
 var guideNodes = []string{"gw1", "gw2", "gw3", "spare", "dr"}
 
 func newGuideSite(t *testing.T, webhook string) *guideSite {
-	testtier.System.Need(t, "bash", "flock", "curl", "qemu-img")
+	need(t, "bash", "flock", "qemu-img")
 	dir, err := os.MkdirTemp("", "isergate-guide-") // short: a socket's path is limited
 	if err != nil {
 		t.Fatal(err)
@@ -65,12 +64,32 @@ func newGuideSite(t *testing.T, webhook string) *guideSite {
 	t.Cleanup(func() {
 		for _, name := range guideNodes {
 			s.kill(name)
-			if log, _ := os.ReadFile(filepath.Join(dir, name, "gateway.log")); t.Failed() {
+			log, _ := os.ReadFile(filepath.Join(dir, name, "gateway.log"))
+			if checkLog(t, string(log)); t.Failed() && len(log) > 0 {
 				t.Logf("log of %s:\n%s", name, digest(string(log)))
 			}
 		}
 	})
 	return s
+}
+
+func (s *guideSite) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// node returns a handle for commands to a machine's gateway.
+func (s *guideSite) node(machine string) *gatewayProcess {
+	return &gatewayProcess{t: s.t, program: binary, dir: s.dir + "/" + machine}
+}
+
+func (s *guideSite) portals(machines ...string) (addresses []string) {
+	for _, m := range machines {
+		addresses = append(addresses, s.ports[m]["portal"])
+	}
+	return addresses
 }
 
 func (s *guideSite) kill(name string) {
@@ -97,6 +116,7 @@ func (s *guideSite) runSection(section string) (out string) {
 
 // rebuild loses all nodes, and rebuilds the site as the manual says.
 func (s *guideSite) rebuild() {
+	s.equipClient()
 	s.run("gw1", "isergate volume wait db --level object")
 	for _, name := range guideNodes {
 		s.kill(name)
@@ -105,9 +125,15 @@ func (s *guideSite) rebuild() {
 	s.checkSite("dr")
 }
 
-// checkSite checks a later node with the files that a client has got from the first.
+// equipClient copies the first node's token and certificate authority to the directory "client".
+func (s *guideSite) equipClient() {
+	s.run("gw1", "mkdir ../client; scp /etc/isergate/{ca.pem,api.token} client:")
+}
+
+// checkSite checks a later node with the files of equipClient.
 func (s *guideSite) checkSite(machine string) {
-	first, ports := s.dir+"/gw1/etc/isergate/", s.ports[machine]
+	need(s.t, "curl")
+	first, ports := s.dir+"/client/", s.ports[machine]
 	mentions(s.t, must(s.t, binary, "--api", "https://"+ports["api"], "--api-ca", first+"ca.pem", "--token-file", first+"api.token", "snapshot", "schedule", "list"), "auto")
 	for _, scheme := range []string{"https://", "http://"} {
 		must(s.t, "curl", "-fsS", "--noproxy", "*", "--cacert", first+"ca.pem", scheme+ports["dashboard"])

@@ -2,8 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
@@ -15,46 +13,23 @@ import (
 
 var setUpSections = []string{"Install the nodes", "Mount the first disk", "Keep history"}
 
-func TestProductionGuideRunsTwice(t *testing.T) {
-	t.Parallel()
-	webhook := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	t.Cleanup(webhook.Close)
-	s := newGuideSite(t, webhook.URL)
-	if err := s.store.CreateBucket(t.Context(), "offsite"); err != nil {
-		t.Fatal(err)
+// checkRepeatedSetUp runs the set-up of a new site again, and then some commands that differ from it.
+func (y *siteYear) checkRepeatedSetUp() {
+	before := y.describe()
+	if n := y.followGuide(); n != 8 { // three nodes, the cluster, host, volume, schedule and mirror
+		y.t.Errorf("%d commands have changed nothing", n)
 	}
-	mirror := strings.NewReplacer("URL", "'"+s.store.URL("offsite", "site1")+"'", "FILE", "etc/isergate/credentials").
-		Replace(quotedCommand(t, guidePage, "Add a second bucket and site", "isergate mirror add"))
-	setUp := func() (unchanged int) {
-		var out string
-		for _, heading := range setUpSections {
-			out += s.runSection(manualSection(t, guidePage, heading))
-		}
-		out += s.run("gw1", mirror+"isergate mirror wait offsite")
-		if !printedDevice.MatchString(out) {
-			t.Errorf("the disk's path was not printed:\n%s", out)
-		}
-		return strings.Count(out, "Nothing was changed.")
+	foreign, _ := identity.NewToken(identity.Fingerprint(nil), []string{y.ports["dr"]["cluster"]}).Text()
+	y.refused("gw2", "isergate init --if-not-exists --join "+foreign, "not set up for the cluster")
+	y.refused("gw1", strings.Replace(y.addMirror(), "--credentials-file offsite.env", "", 1), "different S3 key")
+	if after := y.describe(); after != before {
+		y.t.Errorf("the site has changed from\n%s\nto\n%s", before, after)
 	}
-	first, before := setUp(), s.describe()
-	if second := setUp(); first != 0 || second != 8 { // three nodes, the cluster, host, volume, schedule and mirror
-		t.Errorf("%d and then %d commands have changed nothing", first, second)
-	}
+	y.checkSite("gw2")
 
-	foreign, _ := identity.NewToken(identity.Fingerprint(nil), []string{s.ports["dr"]["cluster"]}).Text()
-	refused := func(machine, command, why string) {
-		mentions(t, s.run(machine, "if "+strings.TrimSpace(command)+"; then exit 1; fi"), why)
-	}
-	refused("gw2", "isergate init --if-not-exists --join "+foreign, "not set up for the cluster")
-	refused("gw1", strings.Replace(mirror, "--credentials-file etc/isergate/credentials", "", 1), "different S3 key")
-	if after := s.describe(); after != before {
-		t.Errorf("the site has changed from\n%s\nto\n%s", before, after)
-	}
-	s.checkSite("gw2")
-
-	s.run("gw1", `isergate config set deletion_delay=14d
+	y.run("gw1", `isergate config set deletion_delay=14d
 until isergate init --if-not-exists --deletion-delay 14d; do sleep 1; done # the node stores it in the background`)
-	mentions(t, s.run("gw1", "isergate init --if-not-exists --deletion-delay 7d"), "now: 14 days")
+	mentions(y.t, y.run("gw1", "isergate init --if-not-exists --deletion-delay 7d"), "now: 14 days")
 }
 
 // describe returns what the set-up has made: the nodes' files and processes, and the site's objects.

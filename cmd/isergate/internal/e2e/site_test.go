@@ -60,8 +60,6 @@ func TestReferenceSiteRuns(t *testing.T) {
 			s.must(d.history.Crash())
 		}
 	})
-	s.waitUntil(5 * time.Minute)
-	s.during("settings and the S3 key change", nil, s.changeSettings)
 
 	s.waitUntil(max(8*time.Minute, s.elapsed()+time.Minute))
 	before := s.usageOfLast(3 * time.Minute)
@@ -72,7 +70,6 @@ func TestReferenceSiteRuns(t *testing.T) {
 		s.step("guests start again", func() { s.restartGuests("after the failover", "gw1", "gw3") })
 		s.syncs.cover(s.t, func() { s.runSection(manualSection(t, clusteringPage, replaceSection)) })
 		s.nodes = slices.Insert(s.nodes, 1, s.node("spare"))
-		s.checkSettings("spare")
 	})
 	s.waitUntil(12 * time.Minute)
 	s.during("the bucket is away", outageProblems, func() {
@@ -118,31 +115,11 @@ func (s *runningSite) during(name string, allowed []api.ProblemCode, fault func(
 	s.runPhase(name, allowed, func() { s.step(name, fault) })
 }
 
-func (s *runningSite) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
-// node returns a handle for commands to a machine's gateway.
-func (s *runningSite) node(machine string) *gatewayProcess {
-	return &gatewayProcess{t: s.t, program: binary, dir: s.dir + "/" + machine}
-}
-
-func (s *runningSite) portals(machines ...string) (addresses []string) {
-	for _, m := range machines {
-		addresses = append(addresses, s.ports[m]["portal"])
-	}
-	return addresses
-}
-
 // setUpSite follows the guide, and adds the mirror and the other hosts and disks.
 func setUpSite(t *testing.T) *runningSite {
 	watch := newSiteWatch(t)
 	s := &runningSite{guideSite: newGuideSite(t, watch.webhook), siteWatch: watch, t: t}
 	s.nodes = []*gatewayProcess{s.node("gw1"), s.node("gw2"), s.node("gw3")}
-	s.useFirstKey()
 	s.syncs.cover(t, func() {
 		s.runSection(strings.Replace(manualSection(t, guidePage, "Install the nodes"), "--deletion-delay 7d", "--deletion-delay 7d"+siteTimers, 1))
 	})
@@ -216,7 +193,6 @@ func (s *runningSite) checkData(backedUp *siteHost) {
 		mentions(s.t, s.runSection(manualSection(s.t, disasterPage, drillSection)), "The drill has passed")
 	})
 	s.rebuild()
-	s.step("rebuilt settings", func() { s.checkSettings("dr") })
 	s.step("rebuilt guests", func() { s.restartGuests("after the rebuild", "dr") })
 	s.step("rebuilt site", func() { s.verifyDisks(s.portals("dr")) })
 }

@@ -30,8 +30,6 @@ type siteWatch struct {
 	phase  *sitePhase
 	phases []*sitePhase // the first is the time without a new fault
 	open   map[string]api.Problem
-	// testAuthorization is the Authorization header of the last test message.
-	testAuthorization string
 }
 
 // sitePhase lasts from a fault until its problems have closed.
@@ -63,10 +61,6 @@ func newSiteWatch(t *testing.T) *siteWatch {
 		}
 		if err := json.NewDecoder(r.Body).Decode(&message); err != nil {
 			t.Error(err)
-		}
-		if message.Event == "test" {
-			w.locked(func() { w.testAuthorization = r.Header.Get("Authorization") })
-			return
 		}
 		w.noteProblem(message.Event, message.Problem)
 	}))

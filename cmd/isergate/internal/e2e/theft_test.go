@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 const securityPage, theftSection = "operate/security.md", "If something is stolen"
@@ -80,6 +81,7 @@ const (
 
 // newRobbedSite has two servers and a witness. The directory "stolen" has the files of a server.
 func newRobbedSite(t *testing.T) robbedSite {
+	testtier.System.Only(t)
 	t.Parallel()
 	s := robbedSite{newGuideSite(t, newReceiver(t).URL)}
 	for machine, block := range guideBlocks(manualSection(t, guidePage, "Install the nodes")) {

@@ -1,13 +1,21 @@
 # Stand-ins for a machine of docs/start/production.md. Each machine is a directory in $site.
-root=$PWD
-export ISERGATE_API=unix:$root/data/api.sock AWS_SHARED_CREDENTIALS_FILE=$root/etc/isergate/credentials
+log_in() {
+	root=$PWD
+	export ISERGATE_API=unix:$root/data/api.sock AWS_SHARED_CREDENTIALS_FILE=$root/etc/isergate/credentials
+}
+log_in
 
-apt() { :; } # the site lab installs the package
+# The site lab installs the package. A newer one, for which the file "newer" stands, restarts the service.
+apt() { [ ! -e newer ] || { rm newer && systemctl restart isergate; }; }
 
 ssh() (
-	[ "$2" != sh ] || exec cat >/dev/null # the test is the host
-	cd "$site/$1"
-	ISERGATE_API=unix:$PWD/data/api.sock "${@:2}"
+	if [ "${1#root@}" = db1 ]; then # the test is the host
+		[ "$2" != sh ] || cat >/dev/null
+		exit
+	fi
+	cd "$site/${1#root@}"
+	log_in
+	eval "${*:2}"
 )
 
 scp() {
@@ -18,7 +26,7 @@ scp() {
 # The gateway holds the lock for as long as it runs.
 systemctl() {
 	case $* in
-	"enable --now isergate")
+	"enable --now isergate" | "start isergate")
 		flock --nonblock lock true || return 0
 		flock --no-fork lock isergate serve --config "$root/etc/isergate/isergate.yaml" >>gateway.log 2>&1 &
 		echo $! >pid
@@ -29,6 +37,7 @@ systemctl() {
 		flock --nonblock lock true || kill "$(cat pid)"
 		flock lock rm -f pid
 		;;
+	"restart isergate") systemctl stop isergate && systemctl start isergate ;;
 	"reload isergate") kill -HUP "$(cat pid)" ;;
 	*) return 1 ;;
 	esac
