@@ -202,13 +202,16 @@ func (v *Volume) ApplyDelta(ctx context.Context, pass uuid.UUID, records []diski
 		if err := rules.CheckPass(v.Entry(), pass); err != nil {
 			return err
 		}
-		// An outage of the bucket is back-pressure. Each attempt during it would take a snapshot in vain.
-		if since, reason := v.set.opt.Buckets.Outage(v.Entry().Bucket); since != nil {
+		// An unreachable or full bucket is back-pressure. Each attempt would take a snapshot in vain.
+		buckets, url := v.set.opt.Buckets, v.Entry().Bucket
+		if since, reason := buckets.Outage(url); since != nil {
 			return api.Errorf(api.CodeTimeout, "bucket unreachable: %s", reason)
+		} else if buckets.FullSince(url) != nil {
+			return api.Errorf(api.CodeTimeout, "the bucket is full")
 		}
 		err := v.applyDelta(ctx, term, pass, records)
-		if errors.Is(err, objectstore.ErrTransient) || errors.Is(err, objectstore.ErrUnknown) {
-			return api.Errorf(api.CodeTimeout, "bucket unreachable: %v", err)
+		if errors.Is(err, objectstore.ErrTransient) || errors.Is(err, objectstore.ErrUnknown) || errors.Is(err, objectstore.ErrFull) {
+			return api.Errorf(api.CodeTimeout, "cannot write to the bucket: %v", err)
 		}
 		return err
 	})

@@ -291,8 +291,19 @@ func TestPlainImportOutlastsItsOwnerAndItsBucket(t *testing.T) {
 		NoError(s.t, ErrorOf(s.pass(func() error {
 			for _, n := range s.Nodes {
 				n.LoseBuckets(0)
-				time.AfterFunc(10*time.Minute, n.Mend)
+				time.AfterFunc(3*time.Minute, n.Mend)
 			}
+			return nil
+		})))
+		s.mustBeExact()
+
+		s.purge("v")
+		NoError(s.t, ErrorOf(s.pass(func() error {
+			link := s.Link(s.bucket)
+			link.Intercept(func(op objectstore.Op, _ string) error {
+				return Either(op == objectstore.OpPut, objectstore.ErrFull, nil)
+			})
+			time.AfterFunc(3*time.Minute, link.Heal)
 			return nil
 		})))
 		s.mustBeExact()
