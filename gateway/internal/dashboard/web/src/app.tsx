@@ -20,6 +20,7 @@ import { RestorePage } from "./pages/restore";
 import { RunbookPage, RunbookProvider } from "./pages/runbook";
 import { SettingsPage } from "./pages/settings";
 import { TargetsPage } from "./pages/targets";
+import { TrashPage } from "./pages/trash";
 import { VolumePage } from "./pages/volume";
 import { VolumesPage } from "./pages/volumes";
 import { PerformancePage } from "./performance";
@@ -52,7 +53,11 @@ const menu = {
   ],
 } as const;
 const adminSections = ["audit", "settings", "administration"];
-const titles = new Map<string, string>([...Object.values(menu).flat(), ["restore", "Restore"]]);
+const titles = new Map<string, string>([
+  ...Object.values(menu).flat(),
+  ["restore", "Restore"],
+  ["trash", "Trash"],
+]);
 
 interface Route {
   section: string;
@@ -95,6 +100,8 @@ function Page({ route, overview }: { route: Route; overview: Overview }) {
       ) : (
         <VolumesPage key={route} query={route.query ?? ""} overview={overview} />
       );
+    case "trash":
+      return <TrashPage overview={overview} query={route.query} />;
     case "hosts":
       return <HostsPage overview={overview} />;
     case "performance":

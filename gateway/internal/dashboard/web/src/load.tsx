@@ -36,7 +36,7 @@ export function HitRatioTile({ load, remark }: Props) {
   );
 }
 
-export const LoadTiles = ({ load }: { load: Load }) => (
+export const LoadTiles = ({ load, limited }: { load: Load; limited: boolean }) => (
   <div class="tiles">
     <Tile
       label="IOPS"
@@ -48,7 +48,7 @@ export const LoadTiles = ({ load }: { load: Load }) => (
       value={rate(throughput(load))}
       note={`${rate(load.read_bytes_per_second)} read, ${rate(load.write_bytes_per_second)} write`}
     />
-    <LatencyTile load={load} />
+    <LatencyTile load={load} remark={limited && "Without the wait for the limit"} />
     <HitRatioTile load={load} />
   </div>
 );

@@ -124,10 +124,12 @@ function Entry(props: Props & { problem: Problem }) {
             <VolumeLink key={name} name={name} />
           ))}
           {volumes.length > namedVolumes && (
-            <a href={url`#/volumes?problem=${p.id}`}>and {number(volumes.length - namedVolumes)} more</a>
+            <a href={url`#/${p.code === "purge_suspended" ? "trash" : "volumes"}?problem=${p.id}`}>
+              and {number(volumes.length - namedVolumes)} more
+            </a>
           )}
           {trashed.size > 0 && (
-            <a href={url`#/volumes?problem=${p.id}`}>{entries(trashed.size)} in the trash</a>
+            <a href={url`#/trash?problem=${p.id}`}>{entries(trashed.size)} in the trash</a>
           )}
         </p>
       </div>

@@ -212,7 +212,7 @@ export function Snapshots({ volume: v }: { volume: Volume }) {
       </Loaded>
       {trashed > 0 && (
         <p class="footnote">
-          The <a href="#/volumes">trash</a> keeps {count(trashed, "deleted snapshot")}.
+          The <a href="#/trash">trash</a> keeps {count(trashed, "deleted snapshot")}.
         </p>
       )}
       {v.origin && (

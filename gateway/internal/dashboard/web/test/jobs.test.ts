@@ -357,7 +357,7 @@ async function useTrash() {
   await fill({ "Type db1 to confirm": "db1" });
   expectErrors(/status of 404/); // a poll may overlap the deletion
   await submit();
-  await see("summary", "Trash: 1 entry");
+  await see(".totals a", /^Trash: 1 entry, next purge/);
   await see(".totals", new RegExp(`^${before - 1} volumes`));
   await gone("td", "db1");
   await visit("overview");
@@ -366,7 +366,7 @@ async function useTrash() {
   await see(".footnote", "Trash: 1 entry");
   await gone("td", "db1");
   await visit("volumes");
-  await find("summary", "Trash").press("Enter");
+  await find(".totals a", "Trash").press("Enter");
   await find("tr", "In the trash").getByRole("link").press("Enter");
   await act("Undelete");
   await see("h1", /^db1$/);

@@ -100,7 +100,7 @@ async function slowVolume() {
 async function jobs() {
   await find("nav a", "Jobs").press("Enter");
   await see(".empty", "No job is failing or waiting");
-  assert.equal(await page.locator("tr").count(), 0);
+  assert.equal(await page.locator("h2", { hasText: "Healthy" }).count(), 0);
   await inspect("jobs");
   await press("Show \\d+ healthy jobs");
   await see("h2", /^Healthy: \d+ job/);

@@ -95,7 +95,7 @@ function Bucket({ overview: o }: { overview: Overview }) {
             unknown || (bucket?.error ? "No estimate yet" : "Not filling")
           ),
           Stored: `${stored}, for ${bytes(sum(o.volumes, (v) => v.size_bytes))} provisioned`,
-          Trash: o.trashed.length ? <a href="#/volumes">{entries(o.trashed.length)}</a> : null,
+          Trash: o.trashed.length ? <a href="#/trash">{entries(o.trashed.length)}</a> : null,
           "Last contact": bucket?.last_contact ? timestamp(bucket.last_contact) : "None yet",
         }}
       />

@@ -56,7 +56,10 @@ function Summary({ volume: v, overview: o }: { volume: Volume; overview: Overvie
     <>
       {!v.trash && v.state !== "importing" && (
         <>
-          <LoadTiles load={totalLoad(o.volumes.filter((s) => s.uuid === v.uuid))} />
+          <LoadTiles
+            load={totalLoad(o.volumes.filter((s) => s.uuid === v.uuid))}
+            limited={v.diagnosis?.cause === "limit"}
+          />
           <RecentLoad volume={v.name} only={["IOPS", "Latency"]} />
         </>
       )}

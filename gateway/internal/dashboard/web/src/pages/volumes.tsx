@@ -24,9 +24,9 @@ import { bytes, compact, count, duration, number, sentence } from "../format";
 import { ImportImage } from "../images";
 import { VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
-import { Trash } from "../trash";
 import type { Overview, VolumeSummary } from "../types";
 import { Card, Heading, Icon, Table, VolumeLink, type Sorting } from "../ui";
+import { describeTrash } from "./trash";
 
 /** Shows a figure only if the owner has reported it. */
 const reported = (cell: (v: VolumeSummary) => Children) => (v: VolumeSummary) =>
@@ -176,7 +176,6 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
   const keys = volumeKeys(o);
   const order = view.get("sort") ?? "-Status";
   const volumes = sorted(filterVolumes(o, view), keys, order);
-  const trashed = filterVolumes({ ...o, volumes: o.trashed }, view);
   const selection = useSelection(volumes);
   const firstOrder = (column: string) =>
     ["Name", "Host", "Durability", "Owner"].includes(column) ? column : `-${column}`;
@@ -240,6 +239,11 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           IOPS · {bytes(sum(known, (v) => throughput(v.load)))}/s
         </span>
         {known.length < volumes.length && ` · ${number(volumes.length - known.length)} not reporting`}
+        {o.trashed.length > 0 && (
+          <a class="actions" href="#/trash">
+            Trash: {describeTrash(o)}
+          </a>
+        )}
       </p>
       {showCoverage && <Schedules />}
       <Card>
@@ -259,7 +263,6 @@ export function VolumesPage({ overview: o, query }: { overview: Overview; query:
           empty="No volume matches the filters."
         />
       </Card>
-      <Trash overview={o} matching={trashed} initiallyOpen={view.has("problem") && trashed.length > 0} />
     </>
   );
 }
