@@ -32,8 +32,11 @@ export function availability(v: VolumeSummary): Availability {
   const problem = code && title;
   if (v.trashed) return { title: "In the trash", severity: code ? severity : "", problem };
   if (v.stale) return { title: "Not reporting", severity: code ? severity : "", problem };
-  if (v.state === "importing")
-    return { title: `Importing, ${bytes(v.object_bytes)} uploaded`, severity: code ? severity : "", problem };
+  if (v.state === "importing") {
+    const uploaded = `${bytes(v.object_bytes)} uploaded`;
+    if (code === "import_interrupted") return { title: "Import interrupted", severity, problem: uploaded };
+    return { title: `Importing, ${uploaded}`, severity: code ? severity : "", problem };
+  }
   const state = states[v.state] ?? sentence(v.state);
   const served = isOnline(v) || v.state === "degraded";
   const short = served && lacksCopies(v);

@@ -16,7 +16,7 @@ export const isHealthy = (job: Job) => !unhealthyStates.includes(job.state);
 const rank = (job: Job) => (isHealthy(job) ? unhealthyStates.length : unhealthyStates.indexOf(job.state));
 
 export function subjectOf(job: Job): { kind: string; name: string } {
-  if (job.volume_uuid) return { kind: job.trashed ? "trash" : "volume", name: job.volume ?? job.volume_uuid };
+  if (job.volume_uuid) return { kind: "volume", name: job.volume ?? job.volume_uuid };
   if (job.mirror) return { kind: "mirror", name: job.mirror };
   if (job.bucket) return { kind: "bucket", name: readableURLs(job.bucket) };
   if (job.schedule) return { kind: "schedule", name: job.schedule };

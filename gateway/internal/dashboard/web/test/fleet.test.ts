@@ -145,6 +145,10 @@ test("a volume's availability is apart from its nodes' problems", () => {
     status("ok", undefined, { state: "importing", object_bytes: 24 << 20 }),
     "Importing, 24 MiB uploaded",
   );
+  assert.equal(
+    status("notice", "import_interrupted", { state: "importing", object_bytes: 1024 }),
+    "Import interrupted; notice; 1 KiB uploaded",
+  );
 });
 
 test("a replacement is complete only with the new node's vote and copies", () => {

@@ -3,7 +3,7 @@ import { useMemo, useState } from "preact/hooks";
 import { url } from "../api";
 import { groupJobs, isHealthy, oldest, sortJobs, subjectOf, type JobGroup } from "../background";
 import { nodeName } from "../fleet";
-import { count, duration, entries, sentence, timestamp, words } from "../format";
+import { andTrash, count, duration, sentence, timestamp, words } from "../format";
 import { usePoll } from "../live";
 import type { Job, Overview } from "../types";
 import {
@@ -29,7 +29,8 @@ const distinct = (jobs: Job[], of: (job: Job) => unknown) => new Set(jobs.map(of
 function subject(jobs: JobGroup) {
   const { kind, name } = subjectOf(jobs[0]);
   const subjects = distinct(jobs, (job) => subjectOf(job).name);
-  if (subjects > 1) return kind === "trash" ? `Trash: ${entries(subjects)}` : count(subjects, kind);
+  const trashed = new Set(jobs.filter((job) => job.trashed).map((job) => job.volume_uuid)).size;
+  if (subjects > 1) return count(subjects - trashed, kind) + andTrash(trashed);
   if (jobs[0].volume) return <VolumeLink name={jobs[0].volume} />;
   return `${sentence(kind)} ${name}`;
 }

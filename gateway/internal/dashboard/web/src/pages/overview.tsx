@@ -28,6 +28,7 @@ const busyVolumes = (o: Overview) => o.volumes.filter((v) => v.load && !v.stale)
 function Tiles({ overview: o }: { overview: Overview }) {
   const online = o.volumes.filter(isOnline);
   const short = online.filter(lacksCopies).length;
+  const importing = o.volumes.filter((v) => v.state === "importing").length;
   const down = o.nodes.filter((n) => n.condition === "down" || n.condition === "unknown");
   const maintained = o.nodes.filter((n) => n.maintenance_until);
   const partial = notReporting(o) > 0 && `Without ${count(notReporting(o), "volume")} not reporting`;
@@ -46,6 +47,7 @@ function Tiles({ overview: o }: { overview: Overview }) {
         label="Volumes online"
         value={`${number(online.length)} of ${number(o.volumes.length)}`}
         note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
+        remark={importing > 0 && count(importing, "unfinished import")}
         tone={toneFor(o, "contract_unmet", "volume_not_served", "no_quorum")}
       />
       <Tile

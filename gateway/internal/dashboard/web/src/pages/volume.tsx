@@ -242,9 +242,6 @@ export function VolumePage({
           {trash.held_by && ` Held by: ${trash.held_by}.`}
         </Notice>
       )}
-      {volume.data?.state === "importing" && volume.data.reason && (
-        <Notice tone="info">{sentence(volume.data.reason)}</Notice>
-      )}
       <div class="tabs" role="navigation" aria-label="Volume">
         {tabs.map((t) => (
           <a key={t} href={url`#/volumes/${name}/${t}`} aria-current={t === tab && "page"}>
