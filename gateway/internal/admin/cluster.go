@@ -34,6 +34,11 @@ func (a *Service) inCluster() error {
 // Cluster implements api.Service.
 func (a *Service) Cluster(ctx context.Context) (api.Cluster, error) {
 	out, state := a.clusterWithoutHosts(), a.opt.Catalog.State()
+	for i, n := range out.Nodes {
+		if n.MaintenanceUntil != nil && n.Alive && n.MaintenancePending == "" {
+			out.Nodes[i].MaintenancePending = a.handoversPending(ctx, n.ID)
+		}
+	}
 	if !out.Member || len(state.Targets) == 0 {
 		return out, nil
 	}
