@@ -393,21 +393,28 @@ func TestMemoryDoesNotFollowTheSize(t *testing.T) {
 			r.fill()
 			id, keys := r.ID("v"), r.Nodes[0].Gateway().Parts.Keys
 			NoError(t, r.Stop())
-			var peak int64
-			d, err := extract.Open(t.Context(), r.bucket, id, keys, latest)
-			NoError(t, err)
-			left := int64(size)
-			NoError(t, d.Copy(t.Context(), func(x diskimage.Change) error {
-				if left -= x.Length; left == 0 {
-					peak = liveHeap()
+			// The rest of the heap changes while the stopped site lets go of its buffers, and at the first download.
+			for range 10 {
+				var peak int64
+				before, left := liveHeap(), int64(size)
+				d, err := extract.Open(t.Context(), r.bucket, id, keys, latest)
+				NoError(t, err)
+				NoError(t, d.Copy(t.Context(), func(x diskimage.Change) error {
+					if left -= x.Length; left == 0 {
+						peak = liveHeap()
+					}
+					return nil
+				}))
+				if after := liveHeap(); max(after-before, before-after) < 256*kib {
+					used = append(used, peak-after)
+					return
 				}
-				return nil
-			}))
-			used = append(used, peak-liveHeap())
+			}
+			t.Fatal("the heap differs after each export")
 		})
 	}
-	if t.Log("bytes:", used); used[0] < mib/2 || used[1] > used[0]+2*mib {
-		t.Errorf("the memory grows from %d to %d bytes", used[0], used[1])
+	if t.Log("bytes:", used); len(used) < 2 || used[0] < mib/2 || used[1] > used[0]+2*mib {
+		t.Errorf("the exports use %d bytes", used)
 	}
 }
 
