@@ -43,7 +43,7 @@ func (e *estimator) addStores(out *api.Cost) {
 				s.Text += " They are in USD, and were not converted."
 			}
 		} else if t.Sources == nil && p == builtIn(storeterms.Amazon, p.Currency) {
-			s.Text = "Its prices are unknown, so those of Amazon S3 are assumed: set your own in the cost section."
+			s.Text = "The prices of Amazon S3 are assumed: if yours differ, set them in the cost section."
 		} else {
 			s.Text = "It has the prices of the cost section."
 		}
