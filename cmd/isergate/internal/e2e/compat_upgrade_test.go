@@ -68,6 +68,7 @@ func (c *rollingUpgrade) switchTo(g *gatewayProcess, program string) {
 func (c *rollingUpgrade) upgradeNodes(use func(g *gatewayProcess, volume string)) {
 	for i, next := range c.all {
 		c.underLoad(fmt.Sprintf("upgrade node %d", i+1), func() { c.switchTo(next, binary) })
+		next.run("status", "--wait", "4m", "--ready")
 		if i == len(c.all)-1 {
 			break
 		}
