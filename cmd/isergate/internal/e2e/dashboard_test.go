@@ -56,7 +56,19 @@ func TestDashboardPages(t *testing.T) {
 	needBrowser(t)
 	g := newGateway(t, "--dashboard", "127.0.0.1:0").start()
 	g.run("volume", "create", "db", "--size", "1MiB")
-	startScript(t, "pages.test.ts").serve(func(string, string) string { return g.run("dashboard") })
+	startScript(t, "pages.test.ts").serve(func(verb, _ string) string {
+		if verb == "interrupt-import" {
+			g.killImport("vm")
+			g.until("the import counts as interrupted", func() error {
+				if i := g.show("vm").UnfinishedImport; i == nil || i.Interrupted.IsZero() {
+					return fmt.Errorf("%+v", i)
+				}
+				return nil
+			})
+			return ""
+		}
+		return g.run("dashboard")
+	})
 }
 
 // TestDashboardInBrowser provides a cluster to web/test/cluster.test.ts, which holds the assertions.

@@ -99,23 +99,7 @@ func TestImportOfOtherImages(t *testing.T) {
 func TestKilledImportResumes(t *testing.T) {
 	t.Parallel()
 	g := newGateway(t, "--open").start()
-	disk := bytes.Repeat(halfImage, 40) // more than a stream reads ahead
-	_, _ = rand.Read(disk[:8<<20])
-	cmd := exec.CommandContext(t.Context(), g.program, "volume", "import", "-", "v", "--format", "raw", "--api", g.api())
-	cmd.Env = g.env
-	pipe, err := cmd.StdinPipe()
-	if err = errors.Join(err, cmd.Start()); err != nil {
-		t.Fatal(err)
-	}
-	_, _ = pipe.Write(disk[:76<<20])
-	g.until("data is in the bucket", func() error {
-		if _, reply := g.callAPI("GET", "/v1/volumes/v", ""); !strings.Contains(reply, `"importing"`) || g.show("v").ObjectBytes < 4<<20 {
-			return errors.New(reply)
-		}
-		return nil
-	})
-	_ = cmd.Process.Kill()
-	_ = cmd.Wait()
+	disk := g.killImport("v")
 	g.kill()
 	g.start().until("the interruption is shown", func() error {
 		if list := g.run("volume", "list"); !strings.Contains(list, "Import interrupted, ") || !strings.Contains(list, "MiB uploaded") {
@@ -293,4 +277,26 @@ func TestImportWithLastRelease(t *testing.T) {
 		t.Fatal(reply)
 	}
 	importWith(released, "interrupted")
+}
+
+// killImport kills an import once some of its disk is in the bucket, and returns the whole disk.
+func (g *gatewayProcess) killImport(name string) []byte {
+	disk := bytes.Repeat(halfImage, 40) // more than a stream reads ahead
+	_, _ = rand.Read(disk[:8<<20])
+	cmd := exec.CommandContext(g.t.Context(), g.program, "volume", "import", "-", name, "--format", "raw", "--api", g.api())
+	cmd.Env = g.env
+	pipe, err := cmd.StdinPipe()
+	if err = errors.Join(err, cmd.Start()); err != nil {
+		g.t.Fatal(err)
+	}
+	_, _ = pipe.Write(disk[:76<<20])
+	g.until("data is in the bucket", func() error {
+		if _, reply := g.callAPI("GET", "/v1/volumes/"+name, ""); !strings.Contains(reply, `"importing"`) || g.show(name).ObjectBytes < 4<<20 {
+			return errors.New(reply)
+		}
+		return nil
+	})
+	_ = cmd.Process.Kill()
+	_ = cmd.Wait()
+	return disk
 }

@@ -13,6 +13,7 @@ import {
   press,
   run,
   see,
+  submit,
   takeLoggedErrors,
   visit,
 } from "./browser";
@@ -97,6 +98,23 @@ async function slowVolume() {
   await page.unrouteAll({ behavior: "wait" });
 }
 
+async function discardImport() {
+  await ask("interrupt-import");
+  await visit("volumes");
+  await find("tr", /vm.*Import interrupted.*MiB uploaded/)
+    .getByRole("link")
+    .press("Enter");
+  await see("[data-code=import_interrupted]");
+  assert.deepEqual(await page.locator(".heading button").allInnerTexts(), ["Discard import"]);
+  await see("dd", "Standard");
+  await inspect("import");
+  expectErrors(/status of (404|409)/); // a poll may overlap the deletion
+  await press("Discard import");
+  await submit();
+  await see(".totals", /^1 volume ·/);
+  expectErrors();
+}
+
 async function jobs() {
   await find("nav a", "Jobs").press("Enter");
   await see(".empty", "No job is failing or waiting");
@@ -170,4 +188,5 @@ await run([
   runbook,
   runbookWithHTML,
   runbookUnavailable,
+  discardImport,
 ]);
