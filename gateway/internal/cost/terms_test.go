@@ -74,7 +74,7 @@ func TestAssumedPricesAreNamed(t *testing.T) {
 	for cost, assumed := range map[string]bool{"": true, "egress_per_gib: 0": false} {
 		in := mirroredSite(t, settingsFor(onMinIO, cost), aDay)
 		in.State.Mirrors[0].URL = onMinIO
-		if got := Estimate(in).Stores; strings.Contains(fmt.Sprint(got), "those of Amazon S3 are assumed") != assumed {
+		if got := Estimate(in).Stores; strings.Contains(fmt.Sprint(got), "prices of Amazon S3 are assumed") != assumed {
 			t.Errorf("%q: %+v", cost, got)
 		}
 	}
