@@ -260,22 +260,33 @@ func TestOneServerRemainsIfAllBecomeWitnessesAtOnce(t *testing.T) {
 
 // A new owner that is still opening a volume would wait for the replica on the stopped node.
 func TestMaintenanceWaitsForTheNewOwner(t *testing.T) {
-	RunWorld(t, 1, func(w *SimWorld) {
-		t, s := w.T, NewPlacedSite(w, "abc")
-		owner, other := s.OwnerAndOther("v")
-		s.Disk.Session.Close()
-		for _, n := range s.Nodes {
-			n.SlowDown(100 * time.Millisecond)
-		}
-		NoError(t, other.Client.StartMaintenance(t.Context(), owner.Name, api.StartMaintenance{DurationSeconds: 3600}))
-		for began := time.Now(); s.Listed(owner).MaintenanceUntil == nil || s.Listed(owner).MaintenancePending != ""; time.Sleep(10 * time.Millisecond) {
-			if time.Since(began) > time.Minute {
-				t.Fatal(s.Listed(owner).MaintenancePending)
+	for _, asker := range []string{"command", "dashboard"} {
+		RunWorld(t, 1, func(w *SimWorld) {
+			t, s := w.T, NewPlacedSite(w, "abc")
+			owner, other := s.OwnerAndOther("v")
+			s.Disk.Session.Close()
+			for _, n := range s.Nodes {
+				n.SlowDown(100 * time.Millisecond)
 			}
-		}
-		next, _ := s.OwnerAndOther("v")
-		if v, err := next.Client.Volume(t.Context(), "v"); err != nil || v.State != "available" {
-			t.Errorf("the node may stop while the volume is %s (%v)", v.State, err)
-		}
-	})
+			mayStop := func() bool {
+				n := s.Listed(owner)
+				if asker == "dashboard" {
+					o, err := other.Client.Overview(t.Context())
+					NoError(t, err)
+					n = o.Nodes[slices.IndexFunc(o.Nodes, func(x api.NodeOverview) bool { return x.ID == n.ID })].ClusterNode
+				}
+				return n.MaintenanceUntil != nil && n.MaintenancePending == ""
+			}
+			NoError(t, other.Client.StartMaintenance(t.Context(), owner.Name, api.StartMaintenance{DurationSeconds: 3600}))
+			for began := time.Now(); !mayStop(); time.Sleep(10 * time.Millisecond) {
+				if time.Since(began) > time.Minute {
+					t.Fatal(s.Listed(owner).MaintenancePending)
+				}
+			}
+			next, _ := s.OwnerAndOther("v")
+			if v, err := next.Client.Volume(t.Context(), "v"); err != nil || v.State != "available" {
+				t.Errorf("the %s lets the node stop while the volume is %s (%v)", asker, v.State, err)
+			}
+		})
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
+	"github.com/isergate/isergate/gateway/internal/admin/report"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
@@ -34,10 +35,11 @@ func (a *Service) inCluster() error {
 // Cluster implements api.Service.
 func (a *Service) Cluster(ctx context.Context) (api.Cluster, error) {
 	out, state := a.clusterWithoutHosts(), a.opt.Catalog.State()
-	for i, n := range out.Nodes {
-		if n.MaintenanceUntil != nil && n.Alive && n.MaintenancePending == "" {
-			out.Nodes[i].MaintenancePending = a.handoversPending(ctx, n.ID)
-		}
+	for i := range out.Nodes {
+		report.AwaitHandovers(a.opt.Member, &out.Nodes[i], func() []api.VolumeSummary {
+			o, _ := a.Overview(ctx) // it never fails
+			return o.Volumes
+		})
 	}
 	if !out.Member || len(state.Targets) == 0 {
 		return out, nil

@@ -11,7 +11,6 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
@@ -117,29 +116,6 @@ func (a *Service) maintain(ctx context.Context, name string, until time.Time, ev
 	}
 	a.opt.Events.Emit("info", event, uuid.Nil, fmt.Sprintf("node %s %s", a.opt.NodeName(node), text))
 	return nil
-}
-
-// handoversPending names the volumes that their new owners have not opened yet. An owner compares all
-// in-sync replicas first, so it would wait for a stopped node until its lease expires.
-func (a *Service) handoversPending(ctx context.Context, node string) string {
-	o, _ := a.reportVerbs.Overview(ctx) // it never fails
-	state := a.opt.Member.Raft.State()
-	var opening []string
-	for _, v := range o.Volumes {
-		id, _ := uuid.Parse(v.UUID) // an invalid one has no configuration
-		c := state.Configuration(id)
-		if c == nil || !c.Whole || !slices.ContainsFunc(c.InSync, func(m meta.Member) bool { return m.Node.String() == node }) {
-			continue
-		}
-		outdated := v.Stale || v.Owner != c.Owner.String()
-		if outdated || v.State == string(cache.StateOpening) || v.State == string(cache.StateStandby) {
-			opening = append(opening, v.Name)
-		}
-	}
-	if opening == nil {
-		return ""
-	}
-	return "other nodes are still taking over " + units.Names("volume", opening)
 }
 
 func describeSurvival(s *cluster.Survival, nodeName func(uuid.UUID) string) *api.ClusterSurvival {

@@ -133,7 +133,7 @@ func New(o Options) (*Service, *Parts) {
 	})
 	p.Report.Init(report.Options{
 		Node: o.Node, Settings: o.Settings, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,
-		Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.clusterWithoutHosts, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
+		Member: o.Member, Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.clusterWithoutHosts, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
 	})
 	return a, p
 }

@@ -84,6 +84,9 @@ func (a *Service) survey(ctx context.Context) health.Input {
 		s.Labels = v.Labels
 		out.Volumes[i] = *s
 	}
+	for i := range out.Nodes {
+		AwaitHandovers(a.opt.Member, &out.Nodes[i].ClusterNode, func() []api.VolumeSummary { return out.Volumes })
+	}
 	out.Trash = api.SummarizeTrash(volumes)
 	a.chartSpace(&out)
 	all := health.CompactEvents(fleet.Gather(events, eventFields).Items)

@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/host"
+	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
@@ -37,6 +38,7 @@ type Options struct {
 	Prices      func() config.Cost
 	Ownership   volume.Ownership
 	Frontend    *frontend.Frontend
+	Member      *member.Member // nil on a standalone node
 	Mirrors     *mirrors.Service
 	Ledger      *health.Ledger
 	Scheduler   *snapshot.Scheduler
