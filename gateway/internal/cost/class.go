@@ -17,7 +17,7 @@ func ClassNote(class string) string {
 	if isStandard(class) {
 		return ""
 	}
-	return "The default prices are those of the standard class, not of the storage class " + class + ": set its prices in the cost section." + classOmissions
+	return "The default prices are those of the standard class, not of the storage class " + class + ": set its prices with \"isergate config set\"." + classOmissions
 }
 
 // NoteClasses adds notes on storage classes to the estimate for a catalogue.

@@ -43,9 +43,9 @@ func (e *estimator) addStores(out *api.Cost) {
 				s.Text += " They are in USD, and were not converted."
 			}
 		} else if t.Sources == nil && p == builtIn(storeterms.Amazon, p.Currency) {
-			s.Text = "The prices of Amazon S3 are assumed: if yours differ, set them in the cost section."
+			s.Text = `The prices of Amazon S3 are assumed: if yours differ, set them with "isergate config set".`
 		} else {
-			s.Text = "It has the prices of the cost section."
+			s.Text = "It has the prices of the site's settings."
 		}
 		if t.FreeEgressRatio > 0 {
 			s.Text += fmt.Sprintf(" Downloads of up to %g times the stored data count as free.", t.FreeEgressRatio)

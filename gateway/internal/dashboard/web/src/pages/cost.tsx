@@ -213,7 +213,7 @@ function Estimate({ cost, query }: { cost: Cost; query: string }) {
             Bucket {nameOf(s.bucket)}: {s.text}
           </p>
         ))}
-        <p class="footnote">The prices in the configuration's cost section prevail over the built-in ones.</p>
+        <p class="footnote">The prices in the site's settings prevail over the built-in ones.</p>
       </Card>
     </>
   );
