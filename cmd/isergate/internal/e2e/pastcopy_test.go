@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"io"
 	"log"
+	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/objectstore/s3test"
 )
 
@@ -75,8 +77,16 @@ func urgentVolumesComeBackFirst(t *testing.T, server *s3test.Server) {
 	g.env = server.Env()
 	g.start()
 	content := map[string]string{}
+	client, err := api.NewClient(g.api(), api.ClientOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	for i, name := range []string{"base", "files"} {
-		g.run("volume", "import", g.noise(byte(i), 32<<20), name, "--format", "raw", "--encrypt")
+		// The command would add the small objects of its checkpoints, which matter only at this size.
+		request := api.ImportImage{Volume: api.CreateVolume{Name: name, Encrypt: true}, Format: "raw", Length: 32 << 20}
+		if _, err := client.ImportImage(t.Context(), request, io.LimitReader(rand.NewChaCha8([32]byte{byte(i)}), request.Length)); err != nil {
+			t.Fatal(err)
+		}
 		content[name] = g.run("volume", "export", name, "-")
 	}
 	g.run("snapshot", "create", "base", "gold")
