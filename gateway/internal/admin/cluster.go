@@ -14,7 +14,6 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/admin/base"
-	"github.com/isergate/isergate/gateway/internal/admin/report"
 	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
@@ -36,7 +35,7 @@ func (a *Service) inCluster() error {
 func (a *Service) Cluster(ctx context.Context) (api.Cluster, error) {
 	out, state := a.clusterWithoutHosts(), a.opt.Catalog.State()
 	for i := range out.Nodes {
-		report.AwaitHandovers(a.opt.Member, &out.Nodes[i], func() []api.VolumeSummary {
+		a.awaitHandovers(&out.Nodes[i], func() []api.VolumeSummary {
 			o, _ := a.Overview(ctx) // it never fails
 			return o.Volumes
 		})

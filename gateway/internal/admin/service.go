@@ -133,7 +133,8 @@ func New(o Options) (*Service, *Parts) {
 	})
 	p.Report.Init(report.Options{
 		Node: o.Node, Settings: o.Settings, Version: o.Version, Started: o.Started, Destage: o.Destage, Prices: o.Prices, Ownership: o.Ownership, Frontend: o.Frontend,
-		Member: o.Member, Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.clusterWithoutHosts, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
+		Mirrors: o.Mirrors, Ledger: o.Ledger, Cluster: a.clusterWithoutHosts, Scheduler: &p.Snapshots.Scheduler, VolumeVerbs: &p.Volumes, Standby: &p.Switchover,
+		AwaitHandovers: a.awaitHandovers,
 	})
 	return a, p
 }

@@ -85,7 +85,7 @@ func (a *Service) survey(ctx context.Context) health.Input {
 		out.Volumes[i] = *s
 	}
 	for i := range out.Nodes {
-		AwaitHandovers(a.opt.Member, &out.Nodes[i].ClusterNode, func() []api.VolumeSummary { return out.Volumes })
+		a.opt.AwaitHandovers(&out.Nodes[i].ClusterNode, func() []api.VolumeSummary { return out.Volumes })
 	}
 	out.Trash = api.SummarizeTrash(volumes)
 	a.chartSpace(&out)

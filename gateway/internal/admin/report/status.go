@@ -19,7 +19,6 @@ import (
 	"github.com/isergate/isergate/gateway/internal/frontend"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/host"
-	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/internal/mirrors"
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
@@ -38,7 +37,6 @@ type Options struct {
 	Prices      func() config.Cost
 	Ownership   volume.Ownership
 	Frontend    *frontend.Frontend
-	Member      *member.Member // nil on a standalone node
 	Mirrors     *mirrors.Service
 	Ledger      *health.Ledger
 	Scheduler   *snapshot.Scheduler
@@ -53,6 +51,8 @@ type Options struct {
 		Undecided() []string
 		FollowerStatus() api.Standby
 	}
+	// AwaitHandovers keeps a node's maintenance pending while its former volumes are not served.
+	AwaitHandovers func(*api.ClusterNode, func() []api.VolumeSummary)
 }
 
 // Service holds the verbs.

@@ -1,4 +1,4 @@
-package report
+package admin
 
 import (
 	"slices"
@@ -8,19 +8,18 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/internal/member"
 	"github.com/isergate/isergate/gateway/units"
 )
 
-// AwaitHandovers keeps a node's maintenance pending until the new owners have opened its volumes. An
+// awaitHandovers keeps a node's maintenance pending until the new owners have opened its volumes. An
 // owner compares all in-sync replicas first, so it would wait for a stopped node until its lease expires.
 // volumes is called only for a node that could otherwise stop.
-func AwaitHandovers(m *member.Member, n *api.ClusterNode, volumes func() []api.VolumeSummary) {
+func (a *Service) awaitHandovers(n *api.ClusterNode, volumes func() []api.VolumeSummary) {
 	if n.MaintenanceUntil == nil || !n.Alive || n.MaintenancePending != "" {
 		return
 	}
 	all := volumes()
-	state := m.Raft.State()
+	state := a.opt.Member.Raft.State()
 	var opening []string
 	for _, v := range all {
 		id, _ := uuid.Parse(v.UUID) // an invalid one has no configuration
