@@ -151,6 +151,7 @@ func newSiteYear(t *testing.T, seed uint64) *siteYear {
 	y.run("gw1", "isergate volume wait db --level object")
 	y.firstDay, y.firstContent = time.Now(), y.host.read("db", 0, yearRegion)
 	y.setUpBackups()
+	y.checkRecovery() // a fast machine gets here before the site's first record is due
 	mentions(t, y.runSection(manualSection(t, disasterPage, drillSection)), "The drill has passed")
 	y.awaitHealth()
 	t.Logf("set-up: %v", time.Since(began).Round(time.Second))
