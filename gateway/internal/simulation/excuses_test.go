@@ -171,7 +171,7 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 // Below format level 5, a clone that any site has restored in the mirror is a reason too.
 func (t simTurn) namesUncopyableOrphan(p api.Problem) bool {
 	differs := strings.Contains(p.Detail, "the source lacks volumes/")
-	damaged := differs || strings.Contains(p.Detail, "the source is damaged")
+	damaged := differs || strings.Contains(p.Detail, "the source is damaged") || strings.Contains(p.Detail, "a checkpoint needs")
 	for _, m := range t.site.state.Mirrors {
 		if strings.HasSuffix(p.ID, ":"+m.Name) {
 			inMirror := func(c *modelCopy) bool { return c.bucket.url == m.URL }
