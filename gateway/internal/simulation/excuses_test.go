@@ -124,6 +124,7 @@ func (t simTurn) lossExcuse() string {
 func (t simTurn) problemExcuse(p api.Problem) string {
 	role := t.site.state.Standby
 	isOfSwitchOver := p.ID == "volume_not_served:standby" || p.ID == "volume_not_served:handover"
+	isOfDeletedVolumes := strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") || strings.HasPrefix(p.ID, "job_failing:mirror-deletions:")
 	livesInMirror := func(c *modelCopy) bool {
 		return slices.ContainsFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return !m.Switched && m.URL == c.bucket.url })
 	}
@@ -146,7 +147,7 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 		return "restored in the mirror"
 	case p.ID == "bucket_damaged:snapshots":
 		return t.excuseOfAll(p, simTurn.snapshotExcuse)
-	case strings.HasPrefix(p.ID, "job_failing:mirror-deleted-volumes:") && t.namesUncopyableOrphan(p):
+	case isOfDeletedVolumes && t.namesUncopyableOrphan(p):
 		return "deleted, and damaged in its bucket or forked in the mirror"
 	}
 	switch p.Code {
