@@ -16,7 +16,7 @@
 # make lab      a shell in a guest with the kernel's initiator, and a gateway for it
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   one round of I/O beside Ceph and the last release, in about 25 minutes; BENCHFLAGS=-help lists the options
-# make figures measures three rounds, and rewrites the figures in the manual and the README
+# make figures measures three rounds in about two hours, and rewrites the figures in the manual and the README
 # make reference-site  simulates the reference site, and rewrites its bill there, in over an hour
 # make reference-locks only its versions and locks, in about ten minutes
 # make reference-reads only its reads, in about four minutes

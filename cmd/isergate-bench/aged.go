@@ -11,23 +11,15 @@ import (
 	"strings"
 )
 
-// Units of BenchmarkAgedVolume that the README shows too.
-const (
-	agedRate     = "of-new-write-rate"
-	agedSnapshot = "s/snapshot"
-	agedClone    = "s/clone"
-	agedRestore  = "s/restore"
-)
-
 var agedRows = []struct{ name, unit string }{
-	{"Random write rate against a new volume", agedRate},
+	{"Random write rate against a new volume", "of-new-write-rate"},
 	{"The database's write rate against a new volume", "of-new-database-rate"},
 	{"CPU per write, µs", "cpu-µs/write"},
 	{"Disk per write, KiB", "disk-KiB/write"},
-	{"Snapshot of one write, s", agedSnapshot},
+	{"Snapshot of one write, s", "s/snapshot"},
 	{"Snapshot of 20,000 writes, s", "s/snapshot-of-20000-writes"},
-	{"Usable clone, s", agedClone},
-	{"Restore until it serves, s", agedRestore},
+	{"Usable clone, s", "s/clone"},
+	{"Restore until it serves, s", "s/restore"},
 	{"Local map, MiB", "MiB/map"},
 }
 

@@ -105,8 +105,9 @@ func (g *gateway) serves(ctx context.Context, lun int) bool {
 	return opened.Unit.Read(ctx, 0, make([]byte, 4096)) == nil
 }
 
+// failoverTable has no rates, because each row is measured only once.
 func (r *Report) failoverTable() table {
-	t := table{{"Full read after a failover", "Downloaded", "Rate", "Last release: downloaded", "Last release: rate"}}
+	t := table{{"Full read after a failover", "Downloaded", "By the last release"}}
 	for _, w := range workloads {
 		if !w.failsOver() {
 			continue
@@ -117,7 +118,7 @@ func (r *Report) failoverTable() table {
 			if s.Samples != nil {
 				share = percent(s.Median.Downloaded)
 			}
-			row = append(row, share, w.rate(s))
+			row = append(row, share)
 		}
 		if r.series(w, failover).Samples != nil {
 			t = append(t, row)

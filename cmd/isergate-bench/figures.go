@@ -27,6 +27,7 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+	o.allPublished = o.Cases == "" && o.Targets == ""
 	for _, p := range []struct {
 		name  string
 		parts Parts
@@ -44,7 +45,7 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 			err = errors.Join(err, r.text(stdout))
 		}
 		if err == nil {
-			err = replaceInFile(performancePage, r.sections()...)
+			err = replaceInFile(performancePage, r.publishedSections()...)
 		}
 		if err == nil && p.parts.Steady {
 			err = replaceInFile(readmePage, r.steadySummary())

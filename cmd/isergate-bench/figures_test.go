@@ -59,12 +59,13 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !slices.Equal(measured, []string{"memory", "disk", "memory"}) {
 		t.Fatalf("measured %v: %v", measured, err)
 	}
-	for _, want := range []string{"read from memory | 32 |", "read from disk | 32 |"} {
-		if !strings.Contains(read(readmePage), want) {
-			t.Errorf("the README lacks %q", want)
-		}
+	if want := "| 1 | 4 KiB read from memory | 32 |"; !strings.Contains(read(readmePage), want) {
+		t.Errorf("the README lacks %q", want)
 	}
-	for _, want := range []string{"777.0 s", "| 7.77 |"} {
+	if strings.Contains(read(performancePage), "| 7.77 |") {
+		t.Error("a rate of the aged part was published, although it has only one round")
+	}
+	for _, want := range []string{"777.0 s", "read from disk | 32 |"} {
 		if !strings.Contains(read(performancePage), want) {
 			t.Errorf("%s lacks %q", performancePage, want)
 		}

@@ -38,7 +38,8 @@ type Options struct {
 	// StolenPercent is the share of stolen CPU time above which a sample is repeated.
 	StolenPercent float64 `json:"stolen_percent"`
 
-	smallVolumes, maxWindows int // tests use fewer; 0: the usual number
+	allPublished             bool // measure every row of the manual, not only the default ones
+	smallVolumes, maxWindows int  // tests use fewer; 0: the usual number
 
 	// Unused, but part of the released API.
 	Destage, TierSize, Dirty int64         `json:"-"`

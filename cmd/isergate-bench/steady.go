@@ -22,12 +22,14 @@ type cell struct {
 func (h *harness) cells(c setup) (cells []cell) {
 	for _, w := range workloads {
 		usual := w.targets
-		if usual == nil && h.o.Cases != "" {
+		if h.o.allPublished {
+			usual = w.published()
+		} else if usual == nil && h.o.Cases != "" {
 			usual = w.onRequest
 		}
 		names := h.o.selectedTargets(usual)
 		for _, t := range c.targets {
-			if h.o.Cases == "" && !t.usually(w) {
+			if h.o.Cases == "" && !h.o.allPublished && !t.usually(w) {
 				continue
 			}
 			if w.fits(c, t) && h.cases.MatchString(w.key) && slices.Contains(names, t.name) {

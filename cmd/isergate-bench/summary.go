@@ -1,8 +1,14 @@
 package main
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // This file formats the README's figures.
+
+// oneNodeHeadlines are the workloads that the README also gives for one node.
+var oneNodeHeadlines = []string{"read-memory", "commit-alone", "write-4k", "write-1m"}
 
 func (r *Report) steadySummary() section {
 	t := table{{"Nodes", "Workload", "Queue depth", "Rate", "vs. peer"}}
@@ -10,7 +16,9 @@ func (r *Report) steadySummary() section {
 		t = append(t, []string{"3", x.title(), fmt.Sprint(x.depth), x.rates(x.ours), x.ours.against(x.peer, perSecond)})
 	}
 	for _, x := range r.rows(ours) {
-		t = append(t, []string{"1", x.title(), fmt.Sprint(x.depth), x.rates(x.ours), x.ours.against(x.peer, perSecond)})
+		if slices.Contains(oneNodeHeadlines, x.key) {
+			t = append(t, []string{"1", x.title(), fmt.Sprint(x.depth), x.rates(x.ours), x.ours.against(x.peer, perSecond)})
+		}
 	}
 	tables := []table{t}
 	if iser := r.transportTable(); len(iser) > 1 {

@@ -14,13 +14,14 @@ type table [][]string
 
 // section is a part of the report that goes between two marks in docs/reference/performance.md.
 type section struct {
+	mark       string
 	begin, end string
 	tables     []table
 	about      []string
 }
 
 func marked(mark string, tables []table, about ...string) section {
-	return section{"<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, about}
+	return section{mark, "<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, about}
 }
 
 // sections returns the tables that have figures. The first carries the run's notes.
@@ -45,6 +46,11 @@ func (r *Report) sections() (out []section) {
 		out[0].about = append(out[0].about, r.remarks()...)
 	}
 	return out
+}
+
+// publishedSections leaves out the tables that are only printed.
+func (r *Report) publishedSections() []section {
+	return slices.DeleteFunc(r.sections(), func(s section) bool { return s.mark == "bench variants" || s.mark == "bench aged" })
 }
 
 // remarks say what a run lacks.

@@ -2,6 +2,8 @@ package main
 
 import (
 	"os"
+	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -36,9 +38,31 @@ func TestTablesLeadWithTheCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range r.sections() {
+	for _, s := range r.publishedSections() {
 		if _, err := s.replaceIn(string(page)); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestFiguresRewriteEveryRow(t *testing.T) {
+	r := Report{Fleet: []*Timing{{fleetFailover, 1}}}
+	h := &harness{o: Options{allPublished: true}, cases: regexp.MustCompile("")}
+	for _, c := range setups {
+		for _, x := range h.cells(c) {
+			r.add(x.workload, x.target.name, Sample{Operations: 1, PerSecond: 1, P99: 1, CPUPerOp: 1, ClientCPUPerOp: 1, Max: 1, LeaseSeconds: 1})
+		}
+	}
+	page, err := os.ReadFile("../../" + performancePage)
+	if err != nil {
+		t.Fatal(err)
+	}
+	marks := regexp.MustCompile(`<!-- bench .* begin -->`)
+	measured, published := marks.FindAllString(r.markdown(), -1), marks.FindAllString(string(page), -1)
+	if !slices.Equal(measured, published) {
+		t.Errorf("a run measures %q, but the page has %q", measured, published)
+	}
+	if strings.Contains(r.markdown(), " - |") {
+		t.Errorf("a row lacks its comparison:\n%s", r.markdown())
 	}
 }

@@ -85,6 +85,17 @@ var bulkNeighbour = workload{name: "That bulk writer, 1 MiB", pattern: bench.Wri
 // 32-bit count of blocks, which is valid only if it wraps to 0.
 const commitBytes, commitVolumeBytes = 32 << 20, 4 << 30
 
+// published returns the targets on which the manual reports the workload.
+func (w workload) published() []string {
+	targets := with(w.targets)
+	for _, name := range w.onRequest {
+		if w.mode == pause || slices.Contains(oneCopy, name) {
+			targets = append(targets, name)
+		}
+	}
+	return targets
+}
+
 func (w workload) commits() bool { return w.mode == commit || w.mode == besideBulk }
 
 func (w workload) large() bool { return w.block >= 64<<10 }
