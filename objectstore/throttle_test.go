@@ -135,7 +135,8 @@ func TestHostsGoFirstUnderThrottling(t *testing.T) {
 		underLoad(t, map[string]int{"host": 8, other: 24}, func(t *testing.T, s *busyStore, _ objectstore.Bucket) {
 			limit := perSecond(15, 15)
 			s.run(30*time.Second, limit)
-			rates, share := s.run(2*time.Minute, limit)
+			// The callers' pauses are random, and the shares can drift for a minute or two.
+			rates, share := s.run(20*time.Minute, limit)
 			t.Logf("host %.1f/s, %s %.1f/s, %.1f %% refused", rates["host"], other, rates[other], 100*share)
 			if rates["host"] < 8.5 || rates[other] < 2 || share > 0.2 {
 				t.Error("want most requests for hosts, at least 2 a second for the rest, and under 20 % refused")
