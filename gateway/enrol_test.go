@@ -233,6 +233,13 @@ func TestDifferingSettingsAreOneProblem(t *testing.T) {
 				t.Fatalf("%+v", p)
 			}
 		}
+		NoError(t, RetrySimulated(func() error { // a node publishes its name in the background
+			c, err := site.Client().Cluster(t.Context())
+			if err == nil && !slices.ContainsFunc(c.Nodes, func(x api.ClusterNode) bool { return x.Name == n.Name }) {
+				err = errors.New("the node has no name yet")
+			}
+			return err
+		}))
 		want(api.SeverityOK)
 		n.Cfg.Webhook = config.Webhook{URL: "http://192.0.2.1/secret"}
 		NoError(t, n.Reload())
