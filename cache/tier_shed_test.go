@@ -51,7 +51,7 @@ func withPair(t *testing.T, segmentBytes, segments, percent int64, test func(*te
 		o.JournalBytes, o.DirtyBudget, o.ArenaBytes = max(4*segmentBytes, 8<<20), 8*segmentBytes, 4*segmentBytes
 	}
 	withPool(t, size, tune, func(t *testing.T, owner *poolRig) {
-		lead := &releasing{alone{epoch: 1}}
+		lead := &releasing{alone: alone{epoch: 1}}
 		owner.replicate(lead, &lead.alone)
 		lead.r.Serve(1, 0)
 		r := &poolRig{keepRig: &keepRig{tierRig: &tierRig{t: t, w: newWorld(), image: owner.image}}}
@@ -64,7 +64,7 @@ func withPair(t *testing.T, segmentBytes, segments, percent int64, test func(*te
 		r.open()
 		defer func() { _ = r.e.Close(context.Background()) }() // fails after a crash
 		p := &pairRig{t: t, owner: owner, replica: r, rate: quietRate}
-		p.log = &ownersFollower{releasing{alone{epoch: 1}}, owner.v}
+		p.log = &ownersFollower{releasing{alone: alone{epoch: 1}}, owner.v}
 		r.replicate(p.log, &p.log.alone)
 		synctest.Wait()
 		for off := int64(0); off < size; off += segmentBytes / 4 {
