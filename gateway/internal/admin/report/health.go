@@ -216,10 +216,10 @@ func (a collector) collectHealth(out *scrape.Sink) {
 	a.collectExpiry(out)
 	o, _ := a.Overview(context.Background()) // it never fails
 	for _, kind := range health.Kinds {
-		open, volumes := map[api.Severity]int{kind.Severity: 0}, map[string]bool{}
+		open, volumes := map[api.Severity]int{kind.Severity: 0, api.SeverityWarning: 0}, map[string]bool{} // a notice can become a warning
 		hosts := 0
 		if kind.Severity != api.SeverityNotice {
-			open[api.SeverityCritical], open[api.SeverityWarning] = 0, 0
+			open[api.SeverityCritical] = 0
 		}
 		for _, p := range o.Problems {
 			if p.Code == kind.Code && !p.Dismissed {
