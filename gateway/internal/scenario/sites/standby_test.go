@@ -95,8 +95,8 @@ func TestIdleStandbyCostsTheSameForAnyVolumes(t *testing.T) {
 		CreateVolume(t, alone.Node, api.CreateVolume{Name: "v", SizeBytes: 1 << 20})
 		got := idle(oneActive, active, oneStandby, standby, alone)
 		t.Logf("requests in five minutes: %v", got)
-		const probes = 5 // every node checks an idle bucket once a minute
-		if max(got[0], got[1]) > 18 || max(got[2], got[3]) > 37+probes || got[4] > probes {
+		const probes, proofs = 5, 5 // once a minute, a site checks an idle bucket, and proves its conditional writes
+		if max(got[0], got[1]) > 18+proofs || max(got[2], got[3]) > 37+probes+proofs || got[4] > probes+proofs {
 			t.Errorf("requests of the active sites, the standbys, and a site without one: %v", got)
 		}
 	})
