@@ -27,5 +27,9 @@ func (r *Report) steadySummary() section {
 		}
 		tables = append(tables, iser)
 	}
-	return marked("summary steady", tables, r.remarks()...)
+	remarks := slices.Clone(r.Notes)
+	if r.doubts() != nil {
+		remarks = append(remarks, "[Some samples]("+performancePage+"#three-copies) of this run were unsteady or disturbed.")
+	}
+	return marked("summary steady", tables, remarks...)
 }

@@ -139,14 +139,21 @@ func workloadOf(key string) workload {
 func (r *Report) doubts() (lines []string) {
 	var unsteady, disturbed []string
 	for _, s := range r.Measurements {
+		name := fmt.Sprintf("%s on `%s` in round", s.Load, s.Target)
+		var rounds []string
 		for round, m := range s.Samples {
-			name := fmt.Sprintf("%s on `%s` in round %d", s.Load, s.Target, round+1)
 			if m.Unsteady {
-				unsteady = append(unsteady, name)
+				rounds = append(rounds, fmt.Sprint(round+1))
 			}
 			if m.Disturbed {
-				disturbed = append(disturbed, fmt.Sprintf("%s (%s)", name, percent(m.Stolen)))
+				disturbed = append(disturbed, fmt.Sprintf("%s %d (%s)", name, round+1, percent(m.Stolen)))
 			}
+		}
+		if len(rounds) > 1 {
+			name += "s"
+		}
+		if rounds != nil {
+			unsteady = append(unsteady, name+" "+strings.Join(rounds, ", "))
 		}
 	}
 	if unsteady != nil {

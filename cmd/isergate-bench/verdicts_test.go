@@ -32,7 +32,7 @@ func TestReportJudgesEachRound(t *testing.T) {
 		r.add(commit, releaseOwner, Sample{PerSecond: 400})
 		r.add(large, owner, Sample{PerSecond: rate, CPUPerOp: 60, DiskWritten: 4, DiskRead: rate / 200, Stolen: 0.25, Disturbed: round == 2})
 		r.add(large, releaseOwner, Sample{PerSecond: 250, CPUPerOp: 100})
-		r.add(large, tenth, Sample{PerSecond: rate})
+		r.add(large, tenth, Sample{PerSecond: rate, Unsteady: round != 1})
 	}
 	var b strings.Builder
 	if err := r.text(&b); err != nil {
@@ -50,7 +50,7 @@ func TestReportJudgesEachRound(t *testing.T) {
 		"rate vs. Ceph - - at least 1 not measured",
 		"all disks 5.50, 5.00, 5.40 5.40 at most 5 missed",
 		"CPU vs. last release 0.60, 0.60, 0.60 0.60 at most 0.7 met",
-		"steady: 8 KiB commit on `owner` in round 2.",
+		"steady: 8 KiB commit on `owner` in round 2; 1 MiB sequential write on `tenth` in rounds 1, 3.",
 		"3 attempts: 1 MiB sequential write on `owner` in round 3 (25%).",
 	} {
 		if !strings.Contains(text, want) {
@@ -59,5 +59,8 @@ func TestReportJudgesEachRound(t *testing.T) {
 	}
 	if t.Failed() {
 		t.Log(b.String())
+	}
+	if readme := r.steadySummary().markdown(); !strings.Contains(readme, "unsteady or disturbed") || strings.Contains(readme, "in round") {
+		t.Errorf("the README should link to the doubtful samples, and not list them:\n%s", readme)
 	}
 }
