@@ -73,6 +73,9 @@ func (v *Volume) synced(run []*journal.Entry, now time.Time) {
 	v.mu.Unlock()
 	v.segs.add(run)
 	v.destage.Add(recs)
+	if v.replicated && last > 0 && v.follower.behind(LSN(recs[0].LSN-1)) {
+		v.destage.Wake() // the bucket had these records first, so the home map has waited for them
+	}
 	v.env.Activity.Add(writes)
 	clear(recs)
 	v.e.synced = recs

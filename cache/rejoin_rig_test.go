@@ -120,23 +120,29 @@ func (a *absence) write(n int) {
 		if a.log == nil {
 			continue
 		}
-		rec := journal.Record{Kind: journal.KindData, Offset: uint64(off), Length: blockBytes, PayloadBytes: blockBytes}
-		entry, err := a.log.r.Receive(a.t.Context(), rec, false, func(into [][]byte) error {
-			copy(into[0], o.image[off:])
-			return nil
-		})
-		succeed(a.t, err)
-		a.log.mu.Lock()
-		a.log.mark++
-		a.log.standing.End = lsn
-		_, err = entry.Journal(o.v.ownership().Epoch, lsn, a.log.mark, false)
-		a.log.mu.Unlock()
-		succeed(a.t, err)
+		a.receive(lsn, off)
 		if lsn%32 == 0 {
 			a.upload()
 		}
 	}
 	a.upload()
+}
+
+// receive passes the owner's write of a block to the replica.
+func (a *absence) receive(lsn LSN, off int64) {
+	o := a.owner
+	rec := journal.Record{Kind: journal.KindData, Offset: uint64(off), Length: blockBytes, PayloadBytes: blockBytes}
+	entry, err := a.log.r.Receive(a.t.Context(), rec, false, func(into [][]byte) error {
+		copy(into[0], o.image[off:])
+		return nil
+	})
+	succeed(a.t, err)
+	a.log.mu.Lock()
+	a.log.mark++
+	a.log.standing.End = lsn
+	_, err = entry.Journal(o.v.ownership().Epoch, lsn, a.log.mark, false)
+	a.log.mu.Unlock()
+	succeed(a.t, err)
 }
 
 func (a *absence) upload() {

@@ -68,6 +68,20 @@ func TestReturnAfterCollectionKeepsTheCache(t *testing.T) {
 	}
 }
 
+// A replica that is behind hears of an upload before it has all its records. No later upload follows.
+func TestReplicaFollowsAnUploadWhoseRecordsComeLate(t *testing.T) {
+	withAbsence(t, asReplica, false, func(t *testing.T, a *absence) {
+		first := a.owner.v.homeLSN() + 1
+		a.owner.write(0, blockBytes)
+		a.owner.write(blockBytes, blockBytes)
+		a.receive(first, 0)
+		a.upload()
+		a.receive(first+1, blockBytes)
+		time.Sleep(time.Second)
+		a.wantKept(0)
+	})
+}
+
 func TestReturnAfterARebootKeepsTheCache(t *testing.T) {
 	for _, kind := range absenteeKinds {
 		withAbsence(t, kind, false, func(t *testing.T, a *absence) {
