@@ -104,12 +104,14 @@ step_sizes() {
 
 # exercise: doctor describes the device, and does not take it for a physical adapter.
 exercise() {
-	local report=$dir/report counters='(ok|warning) .*error'
+	local report=$dir/report counters='(ok|warning) .*error' mtu='1500 \(eth0\)'
 	[ "$kind" = rxe ] || counters='not tested +the driver has no error counters'
+	# The sysfs of Linux 6.1 does not name the interface of a siw device.
+	[ "$kind" = rxe ] || grep -qs . /sys/class/infiniband/$device/ports/1/gid_attrs/ndevs/0 || mtu=-
 	isergate doctor --exercise --duration 1s --max-written 16MiB | tee $report
 	grep -qE "^I/O .* iser/verbs +ok " $report
 	grep -qE "^counters .* $device/1 +$counters" $report
-	grep -qE " $device/1 +soft-$link +- +(rdma_)?$kind +$(uname -r) +$link, .*Gb/sec.* 1500 \(eth0\)" $report
+	grep -qE " $device/1 +soft-$link +- +(rdma_)?$kind +$(uname -r) +$link, .*Gb/sec.* $mtu$" $report
 	for transport in tcp iser/verbs; do grep -qE " $transport +[0-9].*( +[0-9]+\.[0-9]{2}){2} +[0-9.]+ ?MiB$" $report; done
 	grep -qE "^ISER .*$device of .* is a soft-$link device" $report
 	grep -qE "^RESULT +passed: .*; iSER was tested only in software" $report
@@ -120,11 +122,11 @@ exercise() {
 invalidating() { metric isergate_iser_send_invalidate_connections_total; }
 step_qualify() {
 	local disk logins
-	[ $# != 0 ] || exercise
 	disk=$(lun) logins=$(grep -c 'msg=login' $dir/log)
 	(cd /run && recipe --size=4m --loops=2 --clocksource=clock_gettime --thread) | grep -E '^ +(read|write):'
 	[ "$(grep -c 'msg=login' $dir/log)" = "$logins" ]
 	if [ "$kind" = rxe ] && [ $# = 0 ]; then [ "$(invalidating)" -gt 0 ]; else [ "$(invalidating)" = 0 ]; fi
+	[ $# != 0 ] || exercise # last, because its connections count in that metric too
 }
 
 step_no_invalidate() {
