@@ -17,6 +17,7 @@ import (
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -366,6 +367,9 @@ func (a *absence) replaceOwner(bucket *objectstore.Mem) {
 func (a *absence) outrun(lsn LSN, at volumelog.Position) {
 	o := a.owner
 	a.write(int(max(lsn, o.v.homeLSN())-o.v.homeLSN()) + 1)
+	for o.v.ownership().Epoch+lineage.MaxTerms < at.Epoch { // a restore has skipped epochs, and only another one catches up
+		a.replaceOwner(o.w.bucket)
+	}
 	for o.v.ownership().Epoch <= at.Epoch {
 		o.restart(o.w)
 	}
