@@ -53,7 +53,18 @@ func TestRotationRaisesNoAlarm(t *testing.T) {
 		s.WantTrash("v.backup-0", "v.backup-1", "v.driver-0", "v.driver-1", "v.frozen-0", "v.frozen-1", "v.group-0", "v.group-1")
 		wantTrashApart(s, 8)
 
-		quietFor(DeletionDelay + time.Minute)
+		// The balancer moves entries, and each new owner counts a delay this short from its start.
+		left := trashEpochs(s)
+		for round := 0; round < 8 && len(left) > 0; round++ {
+			before := left
+			quietFor(DeletionDelay + 15*time.Second)
+			left = trashEpochs(s)
+			for name, epoch := range left {
+				if epoch == before[name] {
+					t.Fatalf("%s has had one owner for the whole delay, and is still in the trash", name)
+				}
+			}
+		}
 		s.WantTrash()
 		if o, err := s.Socket.Overview(ctx); err != nil || o.Trash != nil {
 			t.Errorf("the empty trash is %+v, %v", o.Trash, err)
@@ -62,6 +73,17 @@ func TestRotationRaisesNoAlarm(t *testing.T) {
 			t.Errorf("only two snapshots need a record: %+v", infos)
 		}
 	})
+}
+
+// trashEpochs returns the epoch of each entry of the trash. A change of owner raises it.
+func trashEpochs(s *DelayedSite) map[string]uint64 {
+	all, err := s.Socket.ListVolumes(s.T.Context(), api.VolumeFilter{Deleted: api.DeletedOnly})
+	NoError(s.T, err)
+	epochs := map[string]uint64{}
+	for _, v := range all {
+		epochs[v.Trash.Name] = v.Epoch
+	}
+	return epochs
 }
 
 // wantTrashApart checks that each report tells the entries of the trash from the only volume.
