@@ -112,6 +112,7 @@ func measureStarts(b *testing.B, written, fetched int64) {
 				time.Sleep(5 * time.Millisecond)
 			}
 			took = append(took, time.Since(began))
+			g.run("status", "--wait", "60s") // the portal opens before the API's socket
 			if cache := g.show("large").Cache; got[0] != 5 || cache.HitBytes == 0 || cache.MissBytes > 0 {
 				b.Fatalf("the host has read %d, and the cache reports %+v", got[0], cache)
 			}

@@ -89,10 +89,10 @@ func bootAroundFailover(t *testing.T, image string, boot func(i int, owner *gate
 
 	owner := c.owner("root")
 	reads := measure(owner)
-	// A list that is stored during the boot may have only hot lines. The successor's downloads tell them apart.
+	// A list that is stored during the boot may have only hot lines. The successor's cache tells them apart.
 	isWarm := func(g *gatewayProcess) bool {
-		_, loaded := g.downloads("warm")
-		return loaded >= traceOf(reads).Bytes()/2
+		cached := int64(g.number(`isergate_volume_cache_resident_bytes{volume="root"}`))
+		return g != owner && cached >= traceOf(reads).Bytes()/2
 	}
 	if poll(time.Minute, func() bool { return store.hasWorkingSet(reads) && slices.ContainsFunc(c.all, isWarm) }) {
 		t.Logf("the successor has the working set %.0f s after the last read", time.Since(reads[len(reads)-1].Ended).Seconds())
