@@ -83,7 +83,6 @@ var nodeJobCases = jobCases{
 	},
 	"meter": func(s *JobScene) func() {
 		s.Start(1, nil)
-		time.Sleep(time.Second) // for the first save
 		return s.Obstruct("meter.json.gz")
 	},
 	"site-settings": func(s *JobScene) func() {

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -54,6 +55,7 @@ func (l *SimLink) Deny(op objectstore.Op, part string) (cure func()) {
 
 // Obstruct puts a directory in the place of a file in the first node's data directory. That stops root too.
 func (s *JobScene) Obstruct(name string) (cure func()) {
+	synctest.Wait() // a job may be writing that file
 	path := filepath.Join(s.Node.Cfg.DataDir, name)
 	NoError(s.T, cmp.Or(os.RemoveAll(path), os.MkdirAll(filepath.Join(path, "obstacle"), 0o700)))
 	return func() { NoError(s.T, os.RemoveAll(path)) }
