@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
@@ -28,7 +29,8 @@ func TestCompatAPI(t *testing.T) {
 			if line = strings.TrimSpace(line); line == "" {
 				continue
 			}
-			words := append(strings.Fields(expand.Replace(line)), "")
+			request := strings.Replace(expand.Replace(line), "NOW", time.Now().UTC().Format(time.RFC3339Nano), 1)
+			words := append(strings.Fields(request), "")
 			status, body := g.callAPI(words[0], words[1], words[2])
 			var reply struct{ Error struct{ Code, Reason string } }
 			if status >= 400 {
@@ -68,6 +70,7 @@ func TestCompatAPI(t *testing.T) {
 	call(fourthReleaseCalls)
 	call(fifthReleaseCalls)
 	call(sixthReleaseCalls)
+	call(seventhReleaseCalls)
 	baseline.Check(t, "openapi.txt", openAPIShapes(g))
 
 	var output []string
@@ -350,6 +353,23 @@ const sixthReleaseCalls = `
 	PATCH /v1/settings {"set":{"deletion_delay":"6m"}}
 	PATCH /v1/settings {"set":{"missing":"1"}}
 	PATCH /v1/settings {"unset":["cost.egress_per_gib"]}`
+
+// seventhReleaseCalls covers the routes that 0.7.0 added.
+const seventhReleaseCalls = `
+	GET /v1/hardware
+	GET /v1/hardware?omit=adapters
+	GET /v1/node/hardware
+	HEAD /v1/volumes/h/past?at=NOW
+	GET /v1/volumes/h/past?at=2001-01-01T00:00:00Z
+	GET /v1/volumes/h/past?at=never
+	GET /v1/volumes/missing/past?at=2001-01-01T00:00:00Z
+
+	PUT /v1/hosts/named {"initiator":"HOST"}
+	PATCH /v1/hosts/named {"transport":"tcp"}
+	PATCH /v1/hosts/named {"transport":"unknown"}
+	PATCH /v1/hosts/named {"transport":"none"}
+	PATCH /v1/hosts/missing {"transport":"tcp"}
+	DELETE /v1/hosts/named`
 
 // wantEveryRoute keeps a release from being recorded with calls that miss one of its routes.
 func wantEveryRoute(t *testing.T, calls []string) {

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"log/slog"
+	"maps"
 	"math"
 	"net"
 	"os"
@@ -13,10 +15,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 )
 
 // A level 5 fixture is a site with shared maps, holds and charts that was killed with dirty data. It
@@ -67,6 +73,9 @@ type level5Facts struct {
 	ChartsEnd   int64            // a Unix time by which the write to "charted" was in the charts
 	ChartFiles  map[string]int64 // of the first node, with their sizes
 	EgressPrice string           // a setting of the site, from 0.6.0 on
+
+	// CommitPoints has those of a cluster's journals by "NODE VOLUME", from 0.7.0 on.
+	CommitPoints map[string]cache.LSN
 }
 
 type level5Site struct {
@@ -203,10 +212,59 @@ func recordLevel5(t *testing.T, archive, kind string) {
 	}
 	s.check(os.Rename(s.dir+"/away", s.dir+"/bucket"))
 	s.check(os.RemoveAll(s.dir + "/bucket/objects/reserve")) // incompressible filler
+	s.pack(archive)
+	if clustered {
+		s.CommitPoints = unpackLevel5(t, archive, kind).commitPoints()
+		for _, node := range []string{"a", "witness"} {
+			if s.CommitPoints[node+" shared"] <= s.CommitPoints["b shared"] {
+				t.Errorf("node %s has no commit point of the dirty data: %v", node, s.CommitPoints)
+			}
+		}
+		s.pack(archive)
+	}
+}
+
+func (s *level5Site) pack(archive string) {
 	facts, err := json.Marshal(s.level5Facts)
 	s.check(err)
 	s.check(os.WriteFile(s.dir+"/facts", facts, 0o600))
 	s.check(baseline.Pack(archive, s.dir))
+}
+
+// storedEngine returns the options of the engine in a fixture's data directory, and its catalogue.
+func storedEngine(t *testing.T, dataDir string) (cache.Options, catalog.State) {
+	t.Helper()
+	state, err := catalog.StoredState(dataDir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cache.Options{
+		Dir: dataDir, Node: state.Node, FormatLevel: int(state.Level), Logger: slog.New(slog.DiscardHandler),
+		JournalBytes: 128 << 20, SegmentBytes: 32 << 20, ArenaBytes: 64 << 20, MapMemoryBytes: 32 << 20,
+		ReadCacheMemoryBytes: 16 << 20,
+	}, state
+}
+
+// commitPoints reads the journals of an unpacked cluster, and changes its files.
+// A gateway would show a commit point only after another node had started from an earlier disk.
+func (s *level5Site) commitPoints() map[string]cache.LSN {
+	points := map[string]cache.LSN{}
+	for _, node := range level5Nodes["cluster"] {
+		options, _ := storedEngine(s.t, filepath.Join(s.dir, node))
+		options.ReadCacheBytes = -1
+		member, err := cluster.Inspect(filepath.Join(s.dir, node, "cluster"))
+		s.check(err)
+		var ids []uuid.UUID
+		for _, v := range member.State.Volumes {
+			ids = append(ids, v.ID)
+		}
+		_, held, err := cache.Inspect(s.t.Context(), options, ids)
+		s.check(err)
+		for _, v := range member.State.Volumes {
+			points[node+" "+v.Name] = held[v.ID].CommitPoint
+		}
+	}
+	return points
 }
 
 // unpackLevel5 extracts a fixture, and checks its features before any gateway can add them.
@@ -398,6 +456,14 @@ func TestCompatStoredLevel5(t *testing.T) {
 						g.run("volume", "restore", "--from", fixtureBucket, "--all")
 						s.wantContent(g, uploaded)
 					})
+					if slices.Contains(baseline.FromLevel(8), release) {
+						t.Run("commit points", func(t *testing.T) {
+							s := unpackLevel5(t, archive, kind)
+							if got := s.commitPoints(); !maps.Equal(got, s.CommitPoints) {
+								t.Errorf("the journals have the commit points %v, want %v", got, s.CommitPoints)
+							}
+						})
+					}
 					t.Run("dirty data from the witness", func(t *testing.T) {
 						s := unpackLevel5(t, archive, kind)
 						g := s.open(kind, "a")
