@@ -3,10 +3,10 @@ package verbs
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/isergate/isergate/internal/adaptertest"
 	"github.com/isergate/isergate/internal/testtier"
 )
 
@@ -20,10 +20,8 @@ func TestStandInAdapter(t *testing.T) {
 	}
 	testtier.System.Need(t, "gcc")
 	dir := t.TempDir()
-	library := exec.CommandContext(t.Context(), "gcc", "-O1", "-Wall", "-Werror", "-fno-strict-aliasing", "-shared", "-fPIC", "-pthread",
-		"-o", filepath.Join(dir, "librdmacm.so.1"), "testdata/standin.c")
-	if out, err := library.CombinedOutput(); err != nil {
-		t.Fatalf("cannot build the stand-in, which needs librdmacm-dev: %v\n%s", err, out)
+	if _, err := adaptertest.Build(t.Context(), dir); err != nil {
+		t.Fatal(err)
 	}
 	tests := exec.CommandContext(t.Context(), "go", "test", "-v", "-count=1", "-vet=off", "-timeout=5m", "-tags=verbs,netgo,osusergo",
 		"-exec", "env LD_LIBRARY_PATH="+dir, ".")
