@@ -17,6 +17,8 @@
 # make fuzz    each fuzz target for FUZZTIME=2m
 # make bench   one round of I/O beside Ceph and the last release, in about 25 minutes; BENCHFLAGS=-help lists the options
 # make figures measures three rounds in about two hours, and rewrites the figures in the manual and the README
+# make bench-adapter  one round of iSER on a stand-in for an RDMA adapter, beside tgt and the last release, in four minutes
+# make figures-adapter  three such rounds, which rewrite their tables in the manual
 # make reference-site  simulates the reference site, and rewrites its bill there, in over an hour
 # make reference-locks only its versions and locks, in about ten minutes
 # make reference-reads only its reads, in about four minutes
@@ -131,7 +133,9 @@ soak: test-soak
 fuzz:
 	.ci/fuzz
 
-BENCH = go run ./cmd/isergate-bench -dir /var/tmp -fio "$$(cmd/isergate-bench/build-fio)" -against "$$(.ci/release $$(awk 'END { print $$2 }' internal/testtier/releases.txt))"
+LAST_RELEASE = $$(awk 'END { print $$2 }' internal/testtier/releases.txt)
+BENCH = go run ./cmd/isergate-bench -dir /var/tmp -fio "$$(cmd/isergate-bench/build-fio)" -against "$$(.ci/release $(LAST_RELEASE))"
+BENCH_ADAPTER = go run ./cmd/isergate-bench -parts adapter -dir /var/tmp -against "$$(.ci/release $(LAST_RELEASE) verbs)"
 
 .PHONY: install-bench
 install-bench:
@@ -148,6 +152,13 @@ FIGURES ?= bin/figures/$(shell git rev-parse --short HEAD)
 .PHONY: figures
 figures: build
 	$(BENCH) -figures $(FIGURES) -rounds 3 $(BENCHFLAGS)
+
+.PHONY: bench-adapter figures-adapter
+bench-adapter: build-verbs
+	$(BENCH_ADAPTER) $(BENCHFLAGS)
+
+figures-adapter: build-verbs
+	$(BENCH_ADAPTER) -figures $(FIGURES) -rounds 3 $(BENCHFLAGS)
 
 .PHONY: reference-site reference-reads reference-locks
 reference-locks:

@@ -35,6 +35,7 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 		{"steady", Parts{Steady: o.Parts.Steady}},
 		{"aged", Parts{Aged: o.Parts.Aged}},
 		{"fleet", Parts{Fleet: o.Parts.Fleet}},
+		{"adapter", Parts{Adapter: o.Parts.Adapter}},
 	} {
 		if p.parts == (Parts{}) {
 			continue
@@ -61,21 +62,22 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 func (r *Report) resume() error {
 	o := r.Options
 	text, err := os.ReadFile(o.Saved)
-	if errors.Is(err, os.ErrNotExist) || (o.Again && !o.Parts.Steady) {
+	hasRows := o.Parts.Steady || o.Parts.Adapter
+	if errors.Is(err, os.ErrNotExist) || (o.Again && !hasRows) {
 		return nil
 	}
 	var saved Report
 	if err := cmp.Or(err, json.Unmarshal(text, &saved)); err != nil {
 		return fmt.Errorf("read %s: %w", o.Saved, err)
 	}
-	if s := saved.Options; s.Journal != o.Journal || s.Size != o.Size || s.Time != o.Time || s.Volumes != o.Volumes || s.Lease != o.Lease {
+	if s := saved.Options; s.Journal != o.Journal || s.Size != o.Size || s.Time != o.Time || s.Volumes != o.Volumes || s.Lease != o.Lease || s.Memory != o.Memory {
 		return fmt.Errorf("%s was measured with other sizes or times: repeat its flags, or delete it", o.Saved)
 	}
 	if o.Parts.Steady && saved.Machine.Fio != r.Machine.Fio {
 		return fmt.Errorf("%s was measured with another client: repeat its -fio, or delete it", o.Saved)
 	}
 	*r = saved
-	if r.Options = o; o.Parts.Steady {
+	if r.Options = o; hasRows {
 		r.Notes = nil // they name what is missing
 	}
 	return nil

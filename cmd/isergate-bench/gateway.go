@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,7 +56,7 @@ func (h *harness) newGateway(ctx context.Context, name, bucket string, journal i
 	if err != nil {
 		return nil, err
 	}
-	g.portal = fmt.Sprintf("127.0.0.1:%d", port)
+	g.portal = fmt.Sprintf("%s:%d", cmp.Or(h.portalIP, "127.0.0.1"), port)
 	if port, err = h.holdPort(); err != nil {
 		return nil, err
 	}

@@ -38,8 +38,12 @@ type Options struct {
 	// StolenPercent is the share of stolen CPU time above which a sample is repeated.
 	StolenPercent float64 `json:"stolen_percent"`
 
-	allPublished             bool // measure every row of the manual, not only the default ones
-	smallVolumes, maxWindows int  // tests use fewer; 0: the usual number
+	// Memory is the setting "memory" of the adapter part's nodes, with which its data scales.
+	Memory int64 `json:"memory_bytes,omitempty"`
+
+	allPublished             bool  // measure every row of the manual, not only the default ones
+	smallVolumes, maxWindows int   // tests use fewer; 0: the usual number
+	scale                    int64 // tests scale the adapter part's data with this instead of Memory
 
 	// Unused, but part of the released API.
 	Destage, TierSize, Dirty int64         `json:"-"`
@@ -51,6 +55,8 @@ type Parts struct {
 	Steady bool `json:"steady"` // I/O and pauses on aged data
 	Fleet  bool `json:"fleet"`  // creation and failover of many volumes
 	Aged   bool `json:"aged"`   // fragmented volumes, in the engine alone
+
+	Adapter bool `json:"adapter"` // iSER on the stand-in for an RDMA adapter
 
 	// Unused, but part of the released API.
 	Tier, Busy, Writes, Cold, Restart, Targets, Store, Transports, Replicas, Mirror bool `json:"-"`
@@ -65,6 +71,7 @@ type harness struct {
 	report  *Report
 
 	dir      string
+	portalIP string // of the gateways; empty: loopback
 	launcher *launcher
 	cleanup  []func()
 }
@@ -105,7 +112,8 @@ func run(ctx context.Context, o Options) (*Report, error) {
 	for _, part := range []struct {
 		due bool
 		run func(*harness, context.Context) error
-	}{{o.Parts.Steady, (*harness).steady}, {o.Parts.Aged && r.Aged == nil, (*harness).aged}, {o.Parts.Fleet && r.Fleet == nil, (*harness).fleet}} {
+	}{{o.Parts.Steady, (*harness).steady}, {o.Parts.Aged && r.Aged == nil, (*harness).aged}, {o.Parts.Fleet && r.Fleet == nil, (*harness).fleet},
+		{o.Parts.Adapter, (*harness).adapter}} {
 		if !part.due {
 			continue
 		}

@@ -53,7 +53,7 @@ var errUsage = errors.New("wrong command line")
 // command is the program behind its flags.
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	o := Options{Progress: stderr}
-	size, journal := units.Size(0), 384*units.MiB
+	size, journal, memory := units.Size(0), 384*units.MiB, units.GiB
 	var quick bool
 	var parts string
 	var jsonFile, markdownFile, figuresDir string
@@ -64,16 +64,17 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	flags.StringVar(&o.Fio, "fio", "fio", "a fio `binary` with the libiscsi and rbd engines")
 	flags.StringVar(&o.Dir, "dir", "", "`directory` for the data, about 30 times the journal (default $TMPDIR)")
 	flags.IntVar(&o.Rounds, "rounds", 1, "rounds; figures are their median and range")
-	flags.DurationVar(&o.Time, "time", 5*time.Second, "the least time that a steady rate covers; a workload runs for at most 12 times as long")
+	flags.DurationVar(&o.Time, "time", 5*time.Second, "the least time that a steady rate covers; a workload runs for at most 12 times as long; the adapter part's default is 1s")
 	flags.Float64Var(&o.StolenPercent, "stolen", defaultStolenPercent, "repeat a sample if the hypervisor took more than this `percentage` of the CPU time, or twice as much with large blocks")
 	flags.TextVar(&journal, "journal", journal, "`bytes` of isergate's journal; all other sizes scale with it")
 	flags.TextVar(&size, "size", size, "`bytes` of the data volume; 0 means three times the journal")
+	flags.TextVar(&memory, "memory", memory, "`bytes` of a node's memory in the adapter part; its data scales with it")
 	flags.IntVar(&o.Volumes, "volumes", 1000, "`number` of volumes in the fleet part")
 	flags.DurationVar(&o.Lease, "lease", 0, "cluster.lease of the nodes (default: what isergate init writes)")
 	flags.BoolVar(&quick, "quick", false, "change the defaults to -rounds 1 -time 2s -journal 256MiB -volumes 20")
-	flags.StringVar(&o.Cases, "cases", "", "a regular `expression` that selects among the workloads "+strings.Join(workloadKeys(), ", "))
-	flags.StringVar(&o.Targets, "targets", "", "run -cases, or else their usual workloads, on this `list` of "+strings.Join(targetNames(), ", "))
-	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O and failovers on aged data), aged (fragmented volumes) and fleet (failover of many volumes)")
+	flags.StringVar(&o.Cases, "cases", "", "a regular `expression` that selects among the workloads "+strings.Join(workloadKeys(), ", ")+"; in the adapter part, "+strings.Join(adapterKeys(), ", "))
+	flags.StringVar(&o.Targets, "targets", "", "run -cases, or else their usual workloads, on this `list` of "+strings.Join(targetNames(), ", ")+"; in the adapter part, of "+strings.Join(adapterTargets, ", "))
+	flags.StringVar(&parts, "parts", "steady", "`list` of steady (I/O and failovers on aged data), aged (fragmented volumes) and fleet (failover of many volumes); or adapter alone (iSER on a stand-in for an RDMA adapter; needs verbs builds)")
 	flags.StringVar(&o.Profile, "profile", "", "run each workload once more, untimed, and write CPU profiles of the gateways to this `directory`, as WORKLOAD.TARGET.NODE.cpu")
 	flags.StringVar(&jsonFile, "json", "", "write the report as JSON to this `file`, - for standard output")
 	flags.StringVar(&markdownFile, "markdown", "", "write the tables to this `file`, - for standard output; in an existing file, replace the text between their marks")
@@ -91,10 +92,17 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) error
 	}
 	if quick {
 		o.Rounds, o.Time, journal, o.Volumes = 1, 2*time.Second, 256*units.MiB, 20
-		_ = flags.Parse(args) // given flags win, and have been checked
+	}
+	partsErr := o.Parts.parse(parts)
+	if o.Parts.Adapter {
+		o.Time = time.Second
+	}
+	_ = flags.Parse(args) // given flags win, and have been checked
+	if o.Parts.Adapter {
+		o.Memory = int64(memory)
 	}
 	o.Size, o.Journal = int64(cmp.Or(size, 3*journal)), int64(journal)
-	if err := errors.Join(o.validate(), o.Parts.parse(parts), extra(flags.Args())); err != nil {
+	if err := errors.Join(o.validate(), partsErr, extra(flags.Args())); err != nil {
 		fmt.Fprintln(stderr, err)
 		return errUsage
 	}
@@ -153,9 +161,14 @@ func (p *Parts) parse(text string) error {
 			p.Fleet = true
 		case "aged":
 			p.Aged = true
+		case "adapter":
+			p.Adapter = true
 		default:
-			return fmt.Errorf("-parts %s: %q is none of steady, fleet and aged", text, name)
+			return fmt.Errorf("-parts %s: %q is none of steady, fleet, aged and adapter", text, name)
 		}
+	}
+	if p.Adapter && *p != (Parts{Adapter: true}) {
+		return fmt.Errorf("-parts %s: adapter measures another build, so run it alone", text)
 	}
 	return nil
 }
@@ -197,12 +210,19 @@ func (o *Options) validate() error {
 	if o.Journal < minJournal || o.Journal%minJournal != 0 {
 		errs = append(errs, errors.New("-journal must be a multiple of 128 MiB"))
 	}
-	if cases, err := regexp.Compile(o.Cases); err != nil || !slices.ContainsFunc(workloadKeys(), cases.MatchString) {
-		errs = append(errs, fmt.Errorf("-cases %q matches none of %s", o.Cases, strings.Join(workloadKeys(), ", ")))
+	keys, targets := workloadKeys(), targetNames()
+	if o.Parts.Adapter {
+		keys, targets = adapterKeys(), adapterTargets
+		if o.Memory < minMemory || o.Memory > maxMemory || o.Memory%(64<<20) != 0 {
+			errs = append(errs, errors.New("-memory must be a multiple of 64 MiB, from 512 MiB to 16 GiB"))
+		}
+	}
+	if cases, err := regexp.Compile(o.Cases); err != nil || !slices.ContainsFunc(keys, cases.MatchString) {
+		errs = append(errs, fmt.Errorf("-cases %q matches none of %s", o.Cases, strings.Join(keys, ", ")))
 	}
 	for _, name := range o.selectedTargets(nil) {
-		if !slices.Contains(targetNames(), name) {
-			errs = append(errs, fmt.Errorf("-targets: %q is none of %s", name, strings.Join(targetNames(), ", ")))
+		if !slices.Contains(targets, name) {
+			errs = append(errs, fmt.Errorf("-targets: %q is none of %s", name, strings.Join(targets, ", ")))
 		}
 	}
 	return errors.Join(errs...)

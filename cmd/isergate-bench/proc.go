@@ -20,6 +20,9 @@ import (
 type launcher struct {
 	starts  chan func()
 	stopped chan struct{}
+	// prepare, if it is set, runs on that thread before each start. The program inherits the thread's
+	// namespaces and cores.
+	prepare func(name string, cmd *exec.Cmd) error
 
 	mu      sync.Mutex
 	running map[*process]bool // guarded by mu
@@ -35,6 +38,13 @@ func newLauncher() *launcher {
 		}
 	}()
 	return l
+}
+
+// onThread runs f on the thread that starts the programs.
+func (l *launcher) onThread(f func() error) error {
+	result := make(chan error)
+	l.starts <- func() { result <- f() }
+	return <-result
 }
 
 // close kills what still runs. Nothing may be started afterwards.
@@ -72,9 +82,15 @@ func (l *launcher) start(name, dir string, cmd *exec.Cmd) (*process, error) {
 		p.log, cmd.Stdout, cmd.Stderr = log, log, log
 	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	started := make(chan error)
-	l.starts <- func() { started <- cmd.Start() }
-	if err := <-started; err != nil {
+	err := l.onThread(func() error {
+		if l.prepare != nil {
+			if err := l.prepare(name, cmd); err != nil {
+				return err
+			}
+		}
+		return cmd.Start()
+	})
+	if err != nil {
 		if p.log != nil {
 			p.log.Close()
 		}

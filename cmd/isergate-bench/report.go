@@ -33,6 +33,7 @@ type Sample struct {
 	// CPU of the target's processes until the writes are uploaded and collected, and of the load generator.
 	CPUPerOp       float64 `json:"cpu_us_per_operation"`
 	ClientCPUPerOp float64 `json:"client_cpu_us_per_operation,omitempty"`
+	SwitchesPerOp  float64 `json:"thread_switches_per_operation,omitempty"`
 	// Bytes for each byte that the host moved.
 	DiskWritten float64 `json:"disk_written_per_byte"`
 	DiskRead    float64 `json:"disk_read_per_byte"`
@@ -52,13 +53,15 @@ type Sample struct {
 	Unsteady  bool `json:"unsteady,omitempty"` // the workload reached its time limit
 
 	// Unused, but part of the released API.
-	HitRatio, CPUPerGB, CPUPerOpSettled, CallsPerOp, SwitchesPerOp, DiskBytesPerOp, AllocsPerOp, ClientAllocsPerOp float64       `json:"-"`
-	Mirror                                                                                                         *MirrorSample `json:"-"`
+	HitRatio, CPUPerGB, CPUPerOpSettled, CallsPerOp, DiskBytesPerOp, AllocsPerOp, ClientAllocsPerOp float64       `json:"-"`
+	Mirror                                                                                          *MirrorSample `json:"-"`
 }
 
 // Figures of a sample.
 func perSecond(m Sample) float64      { return m.PerSecond }
 func mbPerSecond(m Sample) float64    { return m.MBPerSecond }
+func p50(m Sample) float64            { return m.P50 }
+func switchesPerOp(m Sample) float64  { return m.SwitchesPerOp }
 func p99(m Sample) float64            { return m.P99 }
 func cpuPerOp(m Sample) float64       { return m.CPUPerOp }
 func clientCPUPerOp(m Sample) float64 { return m.ClientCPUPerOp }
@@ -98,6 +101,9 @@ type Report struct {
 // series returns the samples of a workload on a target. There may be none.
 func (r *Report) series(w workload, target string) *Series {
 	id := ID{Load: w.name, Depth: w.depth, Class: "steady", Target: target}
+	if w.mode == onAdapter {
+		id.Class = "adapter"
+	}
 	for _, s := range r.Measurements {
 		if s.ID == id {
 			return s
@@ -148,11 +154,12 @@ func (s *Series) median() Sample {
 		Operations:     uint64(of(func(s Sample) float64 { return float64(s.Operations) })),
 		PerSecond:      of(perSecond),
 		MBPerSecond:    of(mbPerSecond),
-		P50:            of(func(s Sample) float64 { return s.P50 }),
+		P50:            of(p50),
 		P99:            of(p99),
 		Max:            of(func(s Sample) float64 { return s.Max }),
 		CPUPerOp:       of(cpuPerOp),
 		ClientCPUPerOp: of(clientCPUPerOp),
+		SwitchesPerOp:  of(switchesPerOp),
 		DiskWritten:    of(func(s Sample) float64 { return s.DiskWritten }),
 		DiskRead:       of(func(s Sample) float64 { return s.DiskRead }),
 		Downloaded:     of(func(s Sample) float64 { return s.Downloaded }),

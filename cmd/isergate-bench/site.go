@@ -56,6 +56,9 @@ type volume struct {
 
 // volumes returns the volumes in the order of their LUNs.
 func (s *site) volumes() []volume {
+	if s.o.Parts.Adapter {
+		return []volume{{dataLUN, 0, s.o.Size, s.o.Size}}
+	}
 	all := []volume{{dataLUN, 0, s.o.Size, s.o.Size}, {commitLUN, 0, commitVolumeBytes, min(commitBytes, s.o.Size/8)}}
 	for i := 0; i < cmp.Or(s.o.smallVolumes, smallVolumes) && s.copies > 1; i++ {
 		data := s.o.Size / 2 / smallVolumes
@@ -139,7 +142,7 @@ func (s *site) writeData(ctx context.Context) error {
 	return s.pass(ctx, bench.Write, 0, s.o.Size)
 }
 
-func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error) {
+func (s *site) startNodes(ctx context.Context, store *s3test.Server) error {
 	settings := fmt.Sprintf("  read_cache: %d\n", s.cacheBytes())
 	if s.o.Journal < 1<<30 {
 		settings += "  segment: 32MiB\n"
@@ -152,13 +155,18 @@ func (s *site) startNodes(ctx context.Context, store *s3test.Server) (err error)
 		s.o.Isergate = s.o.Against
 		s.report.Machine.Release = output(s.o.Against, "version")
 	}
-	bucket, ack := store.URL("bench", "site"), "local"
+	return s.startGateways(ctx, store.URL("bench", "site"), settings, store.Env())
+}
+
+// startGateways starts the nodes, and creates the volumes. The arguments are those of newGateway.
+func (s *site) startGateways(ctx context.Context, bucket, settings string, env []string) (err error) {
+	ack := "local"
 	if s.copies > 1 {
 		ack = "quorum"
-		s.nodes, err = s.newCluster(ctx, bucket, s.o.Journal, settings, store.Env())
+		s.nodes, err = s.newCluster(ctx, bucket, s.o.Journal, settings, env)
 	} else {
 		s.nodes = make([]*gateway, 1)
-		s.nodes[0], err = s.newGateway(ctx, "node", bucket, s.o.Journal, settings, store.Env())
+		s.nodes[0], err = s.newGateway(ctx, "node", bucket, s.o.Journal, settings, env)
 	}
 	if err != nil {
 		return err

@@ -40,6 +40,8 @@ func (r *Report) sections() (out []section) {
 	add("steady", r.steadyTable(), measured, r.conditions(ours, release, "tgt", r.Machine.Tgt))
 	add("variants", r.variantTable())
 	add("costs", r.costTable())
+	add("adapter", r.adapterCostTable(), measured, r.adapterConditions())
+	add("adapter rates", r.adapterRateTable())
 	add("aged", r.agedTable(), measured)
 	add("fleet", r.fleetTable(), measured)
 	if len(out) > 0 {

@@ -32,7 +32,7 @@ func regression(ratios []float64, rounds int) (verdict string, regressed bool) {
 
 // verdicts returns the tables that have figures.
 func (r *Report) verdicts() []section {
-	all := []section{r.roundsSection(), {tables: []table{r.goalTable()}}}
+	all := []section{r.roundsSection(), {tables: []table{r.goalTable()}}, r.adapterRoundsSection(), {tables: []table{r.adapterGoalTable()}}}
 	return slices.DeleteFunc(all, func(s section) bool { return len(s.tables[0]) == 1 })
 }
 

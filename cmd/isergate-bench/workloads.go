@@ -40,6 +40,7 @@ const (
 	pause              // measures one of faults
 	quietFailover      // reads the volume after slow overwrites and a failover
 	busyFailover       // does so after overwrites at top speed
+	onAdapter          // is one of adapterLoads
 )
 
 // Targets that are compared with each other.
