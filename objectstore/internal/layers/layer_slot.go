@@ -123,37 +123,38 @@ func (p *LayerPart) blockName(at int) blockName {
 	return blockName{le.Uint64(p.Sum[:]), le.Uint64(p.Sum[8:]), uint64(at)}
 }
 
-// blockCache keeps blocks in memory. It evicts at random, so a hit changes nothing.
+// blockCache keeps blocks in memory. It evicts at random, so a hit changes nothing and takes no lock.
 type blockCache struct {
-	limit int64
+	limit  int64
+	blocks sync.Map // of blockName to []byte; changed under mu
 
-	mu     sync.RWMutex
-	blocks map[blockName][]byte
-	names  []blockName
-	bytes  int64
-	drawn  uint64
+	mu    sync.Mutex
+	names []blockName
+	bytes int64
+	drawn uint64
 }
 
 // blockOverhead is the memory of a cached block beside its bytes.
-const blockOverhead = 128
+const blockOverhead = 192
 
 func (c *blockCache) get(name blockName) []byte {
-	c.mu.RLock()
-	defer c.mu.RUnlock()
-	return c.blocks[name]
+	found, _ := c.blocks.Load(name)
+	block, _ := found.([]byte)
+	return block
 }
 
 func (c *blockCache) add(name blockName, block []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.blocks[name] != nil {
+	if c.get(name) != nil {
 		return
 	}
 	for c.bytes += int64(cap(block)) + blockOverhead; c.bytes > c.limit && len(c.names) > 0; c.drawn++ {
 		i, last := mix(c.drawn)%uint64(len(c.names)), len(c.names)-1
-		c.bytes -= int64(cap(c.blocks[c.names[i]])) + blockOverhead
-		delete(c.blocks, c.names[i])
+		c.bytes -= int64(cap(c.get(c.names[i]))) + blockOverhead
+		c.blocks.Delete(c.names[i])
 		c.names[i], c.names = c.names[last], c.names[:last]
 	}
-	c.blocks[name], c.names = block, append(c.names, name)
+	c.blocks.Store(name, block)
+	c.names = append(c.names, name)
 }

@@ -66,7 +66,7 @@ type LayerStore struct {
 
 // NewLayerStore returns a store that caches up to memoryBytes of its files.
 func NewLayerStore(files LayerFiles, memoryBytes int64) *LayerStore {
-	return &LayerStore{files: files, cache: blockCache{limit: memoryBytes, blocks: map[blockName][]byte{}}, layers: map[uuid.UUID]*localLayer{}}
+	return &LayerStore{files: files, cache: blockCache{limit: memoryBytes}, layers: map[uuid.UUID]*localLayer{}}
 }
 
 // Needs reports whether an open Stack uses a file.
