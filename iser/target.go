@@ -184,6 +184,10 @@ func (t *Target) WithProvider(p rdma.Provider) (*Target, error) {
 	return newTarget(o, t.budget)
 }
 
+// AddRegion registers one more region like those of Options.Regions, with this Target alone. Call it
+// before the first connection.
+func (t *Target) AddRegion(r []byte) error { return t.registerRegions([][]byte{r}, rdma.LocalWrite) }
+
 func newTarget(o Options, b *budget) (*Target, error) {
 	t := &Target{opt: o, budget: b, limits: rdma.Limits{SendSGE: maxSGE, ReadSGE: maxSGE, Inline: inlineWrite, SendInvalidate: true}}
 	if a, ok := o.Provider.(rdma.Adapter); ok {

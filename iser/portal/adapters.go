@@ -1,13 +1,17 @@
 package portal
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/verbs"
@@ -18,10 +22,13 @@ const registerRetry = 10 * time.Second
 
 // adapters holds one iSER target for each RDMA adapter that a portal uses.
 type adapters struct {
-	base   *iser.Target
-	pinned uint64 // bytes that each target registers
+	base     *iser.Target
+	pinned   uint64 // bytes that each target must register
+	optional []byte
+	log      *slog.Logger
 
-	// Tests replace these functions of package verbs.
+	// Tests replace these functions.
+	memlock func() uint64
 	present func() bool
 	links   func() []verbs.Link
 	locate  func(netip.Addr) (verbs.Device, verbs.Link, error)
@@ -42,6 +49,7 @@ type registration struct {
 
 func newAdapters(base *iser.Target, o ISEROptions) *adapters {
 	a := &adapters{base: base, present: verbs.Present, links: verbs.Links, locate: verbs.Locate, targets: map[verbs.Device]registration{}}
+	a.optional, a.log, a.memlock = o.OptionalRegion, cmp.Or(o.Logger, slog.Default()), memlockLimit
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	for _, r := range slices.Concat(o.Regions, o.ReadOnlyRegions, [][]byte{o.Memory.Region()}) {
 		a.pinned += uint64(len(r))
@@ -74,12 +82,35 @@ func (a *adapters) target(d verbs.Device) (*iser.Target, error) {
 	if r.target == nil && time.Since(r.at) > registerRetry {
 		r.target, r.err = a.base.WithProvider(d)
 		if low, ok := errors.AsType[*verbs.MemlockError](r.err); ok {
-			r.err = &verbs.MemlockError{Limit: low.Limit, Needed: MemlockNeeded(a.pinned, a.links())}
+			r.err = a.memlockError(low.Limit)
+		} else if r.err == nil && len(a.optional) > 0 {
+			if err := a.addOptional(r.target); err != nil {
+				a.log.Warn("the read cache's memory is not registered with the RDMA adapter, so its data is copied", "err", err)
+			}
 		}
 		r.at = time.Now()
 		a.targets[d] = r
 	}
 	return r.target, r.err
+}
+
+func (a *adapters) memlockError(limit uint64) *verbs.MemlockError {
+	return &verbs.MemlockError{Limit: limit, Needed: MemlockNeeded(a.pinned+uint64(len(a.optional)), a.links())}
+}
+
+// addOptional registers the optional region, unless that leaves too little for connections or other
+// adapters. A limit below what t has registered already does not apply to this process.
+func (a *adapters) addOptional(t *iser.Target) error {
+	if low := a.memlockError(a.memlock()); a.pinned <= low.Limit && low.Limit < low.Needed {
+		return low
+	}
+	return t.AddRegion(a.optional)
+}
+
+func memlockLimit() uint64 {
+	var limit unix.Rlimit
+	_ = unix.Getrlimit(unix.RLIMIT_MEMLOCK, &limit) // cannot fail
+	return limit.Cur
 }
 
 // watch closes the target of a removed device, as soon as its connections have ended.

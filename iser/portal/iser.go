@@ -20,6 +20,9 @@ type ISEROptions struct {
 	Regions [][]byte
 	// ReadOnlyRegions are like Regions, but data is only sent from them.
 	ReadOnlyRegions [][]byte
+	// OptionalRegion is like one of Regions, but an adapter registers it only if the limit on locked memory
+	// has room. Otherwise its data is copied.
+	OptionalRegion []byte
 	// Memory is what connections receive commands and unsolicited data into. It bounds how many there can be.
 	Memory rdma.Memory
 	// NoCRC does not ask initiators for CRCs in MPA frames. They are used nevertheless if an initiator asks.
@@ -50,6 +53,11 @@ func NewISER(o ISEROptions) (*ISER, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if len(o.OptionalRegion) > 0 {
+		if err := target.AddRegion(o.OptionalRegion); err != nil {
+			return nil, errors.Join(err, target.Close(context.Background()))
+		}
 	}
 	if o.Registerer != nil {
 		gauge := func(name, help string, value func(iser.Usage) int64) {

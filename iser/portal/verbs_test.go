@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"strings"
@@ -111,6 +112,51 @@ func TestUnusableAdapterFailsOnlyProviderVerbs(t *testing.T) {
 			t.Errorf("auto: got %+v, want %q", b, c.want)
 		}
 	}
+}
+
+// The limit that was enough without the optional region is still enough.
+func TestOptionalRegionLeavesRoomForConnections(t *testing.T) {
+	const required, optional, queues = 8 << 20, 4 << 20, 64 << 20
+	for limit, want := range map[uint64]string{
+		math.MaxUint64: "", required + optional + queues: "", 64 << 10: "", // does not apply, since the rest is registered
+		required + queues: "set LimitMEMLOCK=76M", required + optional: "set LimitMEMLOCK=76M",
+	} {
+		memory, err := arena.New(required)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var log strings.Builder
+		i, err := NewISER(ISEROptions{Memory: memory, OptionalRegion: make([]byte, optional), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		i.adapters.links = func() []verbs.Link { return []verbs.Link{{Device: "fake0"}} }
+		i.adapters.memlock = func() uint64 { return limit }
+		d := &registrar{fakeDevice: newFakeDevice(t)}
+		if _, err := i.adapters.target(d); err != nil || (d.bytes == required+optional) != (want == "") || !strings.Contains(log.String(), want) {
+			t.Errorf("limit %d: %d bytes registered, error %v, log %q", limit, d.bytes, err, &log)
+		}
+		if err := errors.Join(i.Close(t.Context()), memory.Close()); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// registrar is a device that counts registered memory.
+type registrar struct {
+	*fakeDevice
+	rdma.PD
+	bytes int
+}
+
+func (r *registrar) AllocPD() (_ rdma.PD, err error) {
+	r.PD, err = r.fakeDevice.AllocPD()
+	return r, err
+}
+
+func (r *registrar) Register(b []byte, access rdma.Access) (rdma.MR, error) {
+	r.bytes += len(b)
+	return r.PD.Register(b, access)
 }
 
 func TestAdapterReturns(t *testing.T) {
