@@ -1,6 +1,6 @@
-// Package readcache keeps data from the object store on the node. A Cache holds chunks of immutable
-// objects in memory. Its Disk holds volume data on local storage, survives restarts, and is verified
-// on every read. DESIGN.md states the invariants.
+// Package readcache keeps data from the object store on the node. A Cache holds the hot blocks of
+// volumes, and chunks of immutable objects, in memory. Its Disk holds volume data on local storage,
+// survives restarts, and is verified on every read. DESIGN.md states the invariants.
 package readcache
 
 import (
@@ -53,8 +53,8 @@ type Ref interface {
 
 // Options configure a Cache.
 type Options struct {
-	// MemoryBytes is the budget for chunks in memory, those that are referenced or being
-	// read included; 0 means 64 MiB, and 4 MiB is the least.
+	// MemoryBytes is the budget for hot blocks and chunks in memory, those that are referenced or
+	// being read included; 0 means 64 MiB, and 4 MiB is the least.
 	MemoryBytes int64
 	// Bytes of local media to use; 0 means none. The index takes about 140 bytes of
 	// memory per chunk on media, beside MemoryBytes. These chunks do not survive a restart:
@@ -172,6 +172,7 @@ type Cache struct {
 	media   *media // nil: none
 	disk    atomic.Pointer[Disk]
 	memory  []byte
+	blocks  blockIndex
 	poison  bool // overwrite frames that become free (tests)
 
 	mu      sync.Mutex // guards what follows, and the frames
@@ -227,6 +228,7 @@ func Open(o Options) (*Cache, error) {
 		c.frames[i] = frame{c: c, slot: int32(i), buf: memory[i*ChunkSize : (i+1)*ChunkSize : (i+1)*ChunkSize]}
 		c.free = append(c.free, int32(n-1-i))
 	}
+	c.blocks.init(n)
 	c.stats.init(c, o.Registerer)
 	if queue > 0 {
 		m, err := openMedia(c, queue)
@@ -288,8 +290,8 @@ func (c *Cache) TryReserve(n int) bool { return c.claims.TryAcquire(int64(n)) }
 // Unreserve gives back what Reserve or TryReserve set aside.
 func (c *Cache) Unreserve(n int) { c.claims.Release(int64(n)) }
 
-// Region returns all the memory that chunks are kept in, so that it can be registered with a device once. It
-// stays mapped until Close, and after it until the last Ref is released.
+// Region returns all the memory that blocks and chunks are kept in, so that it can be registered with a
+// device once. It stays mapped until Close, and after it until the last Ref and Loan are released.
 func (c *Cache) Region() []byte {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -494,6 +496,9 @@ func (c *Cache) CountMisses(n int) { c.stats.misses.Add(float64(n)) }
 // CountMediaHit adds a chunk that the caller found elsewhere on local media to the metric of hits.
 func (c *Cache) CountMediaHit() { c.stats.mediaHits.Inc() }
 
+// CountMemoryHits adds n lines that the caller found among the hot blocks to the metric of hits.
+func (c *Cache) CountMemoryHits(n int) { c.stats.memoryHits.Add(float64(n)) }
+
 // DropVolume forgets all chunks of a volume.
 func (c *Cache) DropVolume(volume uuid.UUID) {
 	c.mu.Lock()
@@ -534,6 +539,7 @@ func (c *Cache) Close() error {
 		c.dropLocked(&c.frames[s])
 	}
 	c.mu.Unlock()
+	c.leaveLoan(-closedLoans)
 	if d := c.disk.Load(); d != nil {
 		d.close()
 	}

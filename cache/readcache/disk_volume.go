@@ -13,7 +13,8 @@ type DiskVolume struct {
 	number uint32
 	packed atomic.Int64 // blocks in packs; changed under d.mu
 
-	guessed atomic.Int64 // see TakeGoodGuesses
+	guessed atomic.Int64  // see TakeGoodGuesses
+	space   atomic.Uint64 // the high bits of the keys of its hot blocks
 
 	// Guarded by d.mu.
 	blocks int64 // that hold data in its lines' slots
@@ -124,8 +125,10 @@ func (v *DiskVolume) eachLine(from, to uint64, visit func(s uint32, e *entry)) {
 	}
 }
 
-// Drop frees all lines of the volume. Queued writes still take effect, unless the index is loading.
+// Drop frees all lines of the volume, and forgets its hot blocks. Queued writes still take effect, unless
+// the index is loading.
 func (v *DiskVolume) Drop() {
+	v.space.Store(v.d.c.blocks.newSpace())
 	v.cancelWhileLoading()
 	v.d.whenLoaded(func() {
 		v.eachSlot(1, math.MaxUint32, func(s uint32, _ *entry) { v.d.index.setBlocks(s, 0) })

@@ -116,6 +116,9 @@ func (c *Cache) keepLocked(f *frame, k ckey, refs int) {
 	}
 	c.index[k] = f.slot
 	c.policy.admit(f.slot, c.hash(k))
+	if wasEvicted := c.policy.nodes[f.slot].in == inMain; wasEvicted {
+		c.yieldToChunksLocked()
+	}
 }
 
 // storeLocked hands a kept frame to the media's writer, with a reference, unless it is

@@ -31,8 +31,8 @@ func (s *stats) init(c *Cache, r prometheus.Registerer) {
 		})
 	}
 	r.MustRegister(hits, s.misses, s.corrupt, s.mediaErrors, s.mediaSkipped, s.mediaUp,
-		gauge("memory_bytes", "Memory of the chunks in the cache.", func() int64 { return int64(len(c.frames)-len(c.free)) * ChunkSize }),
-		gauge("pinned_bytes", "Memory of chunks that are referenced.", func() int64 { return int64(c.pinned) * ChunkSize }),
+		gauge("memory_bytes", "Memory of the hot blocks and chunks in the cache.", func() int64 { return int64(len(c.frames)-len(c.free)) * ChunkSize }),
+		gauge("pinned_bytes", "Memory of hot blocks and chunks that readers hold.", func() int64 { return int64(c.pinned)*ChunkSize + c.blocks.lent.Load()%closedLoans }),
 		gauge("media_bytes", "Local media that holds chunks.", func() int64 {
 			if d := c.disk.Load(); d != nil {
 				return d.Usage().Used + d.borrowed()
