@@ -553,7 +553,10 @@ func (c *chaos) readers(ctx context.Context, h *chaosVolume, rng *rand.Rand) {
 		if h.ops.Acquire(ctx, 1) != nil {
 			return
 		}
-		err := c.readOnce(ctx, h, rng)
+		err := ErrClosed
+		if !h.forgotten {
+			err = h.readOnce(ctx, c.t, h.v, rng)
+		}
 		h.ops.Release(1)
 		if ctx.Err() != nil {
 			return
@@ -570,11 +573,8 @@ func (c *chaos) readers(ctx context.Context, h *chaosVolume, rng *rand.Rand) {
 	}
 }
 
-func (c *chaos) readOnce(ctx context.Context, h *chaosVolume, rng *rand.Rand) error {
-	if h.forgotten {
-		return ErrClosed
-	}
-	v, bs := h.v, int64(h.cfg.BlockSize)
+func (h *history) readOnce(ctx context.Context, t *testing.T, v *Volume, rng *rand.Rand) error {
+	bs := int64(h.cfg.BlockSize)
 	n := bs * (1 + rng.Int64N(32<<10/bs))
 	off := rng.Int64N((min(v.size.Load(), 128<<10)-n)/bs+1) * bs
 	h.mu.Lock()
@@ -592,6 +592,10 @@ func (c *chaos) readOnce(ctx context.Context, h *chaosVolume, rng *rand.Rand) er
 	if err != nil {
 		return err
 	}
+	if b.hot.Active() {
+		h.count.fault(lentFromMemory, 1)
+		time.Sleep(100 * time.Microsecond) // the adapter reads it later
+	}
 	got := bytes.Join(b.Buffers(), nil)
 	b.Release()
 	h.mu.Lock()
@@ -605,7 +609,7 @@ func (c *chaos) readOnce(ctx context.Context, h *chaosVolume, rng *rand.Rand) er
 			ok = at >= w.off && at < w.off+w.n && (w.lsn == 0 || w.lsn >= floor) && bytes.Equal(have, w.sector(at))
 		}
 		if !ok {
-			h.count.violated(c.t, wrongData, "volume %s, sector %d: LSN %d was acknowledged before the read, which has stamp %x", h.cfg.Name, at/sectorBytes, floor, have[:8])
+			h.count.violated(t, wrongData, "volume %s, sector %d: LSN %d was acknowledged before the read, which has stamp %x", h.cfg.Name, at/sectorBytes, floor, have[:8])
 			return nil
 		}
 	}

@@ -39,7 +39,12 @@ func TestCrash(t *testing.T) {
 			t.Errorf("run it again with ISERGATE_SEED=%d", seed)
 		}
 	}
+	if count.rounds >= 10 && count.faults[lentFromMemory] == 0 {
+		t.Error("no read was served from hot blocks")
+	}
 }
+
+const lentFromMemory = "reads lent from a memory that evicts constantly"
 
 // histWrite is a write of the history. lsn is 0 until it was assigned.
 type histWrite struct {
@@ -433,7 +438,8 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 	}
 	for i, h := range hs {
 		for range 1 + rng.IntN(3) {
-			rng := rand.New(rand.NewPCG(rng.Uint64(), 3))
+			seed := rng.Uint64()
+			rng, reads := rand.New(rand.NewPCG(seed, 3)), rand.New(rand.NewPCG(seed, 5))
 			wg.Add(1)
 			go func() {
 				defer wg.Done()
@@ -457,6 +463,9 @@ func oneLife(t *testing.T, w *world, hs []*history, rng *rand.Rand, first bool, 
 					h.mu.Lock()
 					h.claimed = max(h.claimed, vs[i].object.get().LSN)
 					h.mu.Unlock()
+					if loadsUntil == 0 && h.readOnce(ctx, t, vs[i], reads) != nil {
+						return
+					}
 				}
 			}()
 		}

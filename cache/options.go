@@ -69,6 +69,9 @@ type Options struct {
 	// The default is 16,384, one part of a layer; tests lower it. Below 256, the parts of
 	// layers and the merges that run in the background become tiny too.
 	PrivateMapExtents int
+	// HotMemoryBytes is for tests. Unless it is 0, the memory admits every block that is read from
+	// the read cache's disk, and holds only so many bytes of them. Negative: none.
+	HotMemoryBytes int64
 	// Clock replaces time.Now as the wall clock that dates writes; tests use it.
 	Clock func() time.Time
 

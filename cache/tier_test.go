@@ -42,6 +42,7 @@ func (w *world) openWithReadCache(t *testing.T, rng *rand.Rand, count *tally, ho
 	}
 	o := w.options(t)
 	o.ReadCacheBytes, o.FS = 1<<(20+rng.IntN(4)), vfs.Faulty(o.FS, hook)
+	o.HotMemoryBytes = 128 << 10
 	if w.collects {
 		o.FormatLevel = formatLevel6
 	}

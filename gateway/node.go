@@ -282,7 +282,7 @@ func (n *Node) wire(m mode) (err error) {
 	n.attached = attach.New(n.catalog, n.events.Emit)
 	if n.front, err = frontend.New(frontend.Options{
 		Config: &n.cfg, Open: n.open, Paths: m.paths, Attachments: n.attached, PausedSince: m.pausedSince,
-		Regions: append(m.regions, n.engine.Regions()...), Events: n.events, Registerer: n.registry, Logger: n.log,
+		Regions: append(m.regions, n.engine.Regions()...), HotRegion: n.engine.HotRegion(), Events: n.events, Registerer: n.registry, Logger: n.log,
 		DescriptorLimit: func() uint64 { return host.PortalFiles(&n.cfg, host.FileLimit()) },
 	}); err != nil {
 		return err

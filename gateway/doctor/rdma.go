@@ -126,8 +126,8 @@ func judgeAdapters(c *config.Config, links []verbs.Link, loadErr error, memlock 
 			found = append(found, Finding{"rdma", Warning, name + ": link down", linkRemedy})
 		}
 	}
-	// The engine's regions are its arena and 1 MiB of zeros.
-	pinned := c.ISER.Memory + c.Cache.Arena + units.MiB
+	// The engine's regions are its arena, the read cache's memory and 1 MiB of zeros.
+	pinned := c.ISER.Memory + c.Cache.Arena + c.Cache.ReadCacheMemory + units.MiB
 	if c.Cluster.Listen != "" {
 		pinned += forward.BufferBytes
 	}

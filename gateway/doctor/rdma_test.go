@@ -21,7 +21,7 @@ func TestRDMA(t *testing.T) {
 	found := judgeAdapters(c, links, nil, 8<<20)
 	expect(t, OK, "mlx5_0/1 (verbs, RoCE): up", found...)
 	expect(t, Warning, "subnet manager", found...)
-	expect(t, Warning, "LimitMEMLOCK=898M", found...)
+	expect(t, Warning, "LimitMEMLOCK=1154M", found...)
 	c.Portals[0].Provider = config.ProviderVerbs
 	expect(t, Failed, "no RDMA adapter", judgeAdapters(c, nil, nil, 0)...)
 	expect(t, Failed, "portal :3260", judgePortals(c.Portals, func(*net.TCPAddr) ([]verbs.Link, error) { return nil, nil })...)

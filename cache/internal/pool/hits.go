@@ -98,6 +98,16 @@ func (ix *Index) CountHit(id uuid.UUID, part extent.Extent) {
 	})
 }
 
+// CountRead is CountHit for what the pool has of n sectors that a host has read elsewhere.
+func (ix *Index) CountRead(id uuid.UUID, start, n uint64) {
+	var room [lineSectors / blockSectors]extent.Extent
+	for end := start + n; start < end; start += lineSectors - start%lineSectors {
+		for _, part := range ix.Lookup(id, start, min(end-start, lineSectors-start%lineSectors), room[:0]) {
+			ix.CountHit(id, part)
+		}
+	}
+}
+
 // TakeHits returns a bit for each block of a part that hosts have read, and whether its line is hot.
 // The index forgets both, because the part is moving to the disk.
 func (ix *Index) TakeHits(id uuid.UUID, part extent.Extent) (read uint16, isHot bool) {

@@ -31,6 +31,7 @@ type Options struct {
 	FS                     vfs.FS
 	Path                   string // of the cache's file
 	DiskBytes, MemoryBytes int64
+	HotBytes               int64 // lowers the part of MemoryBytes for hot blocks, unless it is 0
 	PoolBytes              int64 // the result of Trim
 	BucketRequests         int   // that each bucket runs at a time
 	OnDiskFailure          func(error)
@@ -67,7 +68,7 @@ func Trim(opt Options) (poolBytes int64, _ error) {
 
 // Node is the read cache that all volumes of an engine share. Safe for concurrent use.
 type Node struct {
-	Memory *readcache.Cache // of fetched frames
+	Memory *readcache.Cache // of hot blocks and fetched frames
 
 	opt      Options
 	disk     *readcache.Disk
@@ -114,6 +115,9 @@ func load(opt Options) (*Node, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if opt.HotBytes != 0 {
+		memory.LimitBlocks(opt.HotBytes)
 	}
 	if _, err := opt.FS.Stat(opt.Path); errors.Is(err, fs.ErrNotExist) || opt.DiskBytes <= 0 {
 		pool.Delete(opt.FS, opt.Path) // deleting the file empties the whole cache

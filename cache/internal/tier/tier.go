@@ -66,10 +66,11 @@ type Tier struct {
 	egress      atomic.Pointer[egress]
 	set         workingSet
 
-	hostMu   sync.Mutex // guards what the tier learns from hosts' reads
-	ahead    readcache.Readahead
-	credit   credit
-	recorder workingset.Recorder
+	hostMu     sync.Mutex // guards what the tier learns from hosts' reads
+	ahead      readcache.Readahead
+	credit     credit
+	recorder   workingset.Recorder
+	memoryHits memoryHits
 }
 
 // New returns the tier of a volume. The fetcher is that of the volume's bucket.
