@@ -13,6 +13,17 @@ func journal(run string) test   { return test{pkg: "./cache/journal", run: run} 
 func engine(run string) test    { return test{pkg: "./cache", run: run} }
 func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", run: run} }
 
+// staleBlock lends hot blocks whatever their version, and removes further guards of an event.
+func staleBlock(event string, t test, also ...edit) mutant {
+	return mutant{
+		name: "a hot block outlasts " + event, file: "cache/readcache/blocks.go",
+		from: " && e.version == version", to: "", also: also, test: t,
+	}
+}
+
+// oneSpace gives the hot blocks of all volumes the same keys.
+var oneSpace = edit{"cache/readcache/blocks.go", "x.spaces.Add(1)%", "x.spaces.Load()%"}
+
 // mutants lists the planted bugs. Each proves a campaign, a model or a guard of persistence. For an
 // ordinary test, it is enough to see it fail once. The text to change must occur exactly once.
 var mutants = []mutant{
@@ -205,6 +216,36 @@ var mutants = []mutant{
 		from: "p.Found = diff == 0",
 		to:   "p.Found = diff>>contentBits == 0",
 		test: engineCrash,
+	},
+
+	// Hot blocks are current, and stay while they are lent (T14, RC13 to RC15).
+	staleBlock("a write", engineCrash),
+	staleBlock("a discard", engine("TestHotDataIsNeverStale/discard"),
+		edit{"cache/read.go", "if x := &b.plan[i]; x.Kind != extent.Zero {\n\t\t\tb.zeros", "if x := &b.plan[i]; true {\n\t\t\tb.zeros"}),
+	staleBlock("a revert", engine("TestHotDataIsNeverStale/revert")),
+	staleBlock("a failover", test{pkg: "./gateway/internal/scenario/cluster", run: "TestHotDataIsNotServedAfterAFailover"}),
+	staleBlock("a restore", engine("TestHotDataIsNeverStale/restore"), oneSpace),
+	staleBlock("the reuse of a name", engine("TestHotDataIsNeverStale/reuse"), oneSpace),
+	{
+		name: "a hot block is replaced while it is lent",
+		file: "cache/readcache/blocks.go",
+		from: "return e.pins.CompareAndSwap(0, claimed)",
+		to:   "n := e.pins.Load(); return n >= 0 && e.pins.CompareAndSwap(n, n+claimed)",
+		test: engineCrash,
+	},
+	{
+		name: "dead hosts may hold all hot blocks",
+		file: "cache/readcache/loan.go",
+		from: "return l.begin(c, bytes, limit)",
+		to:   "return l.begin(c, bytes, limit*100)",
+		test: engine("TestDeadHostsCannotHoldTheHotBlocks"),
+	},
+	{
+		name: "unverified data becomes a hot block",
+		file: "cache/internal/tier/memory.go",
+		from: "if !p.Found {",
+		to:   "if false {",
+		test: engine("TestOnlyVerifiedDataBecomesHot"),
 	},
 
 	// Nothing of an older owner reaches the bucket (P4).

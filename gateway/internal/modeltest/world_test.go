@@ -105,6 +105,7 @@ func newWorld(t *testing.T, seed uint64, oldestLevel int32, counts map[string]in
 	if seed%11 > 3 { // most maps are shared, at once or as they grow
 		w.options.PrivateMapExtents = []int{1, 1, 12}[seed%11%3]
 	}
+	w.options.HotMemoryBytes = 128 << 10 // evicts constantly
 	if seed%13 < 5 {
 		w.options.Collection.Prices = priced(refsite.AWS)
 	}

@@ -91,6 +91,8 @@ func (s *simulation) countRoutes() (stop func()) {
 
 var pathParameter = regexp.MustCompile(`{\w+}`)
 
+const memoryHits = "reads from a memory that evicts constantly"
+
 func checkCoverage(t *testing.T, counts map[string]int) {
 	var report strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
@@ -101,6 +103,9 @@ func checkCoverage(t *testing.T, counts map[string]int) {
 		fmt.Fprintf(&report, "\nprogress at %s: %d checks made, %d skipped (%.1f %%)", kind, made, skipped, 100*float64(skipped)/float64(max(1, made+skipped)))
 	}
 	t.Logf("campaign: %d seeds passed%s", counts["seeds"], &report)
+	if counts["seeds"] >= seedsForCoverage && counts[memoryHits] == 0 {
+		t.Error("no read was served from memory")
+	}
 	for _, id := range changingRoutes() {
 		if counts["seeds"] >= seedsForCoverage && exemptRoutes[id] == "" && counts["succeeded: "+id] == 0 {
 			t.Errorf("route %s has never succeeded", id)

@@ -136,6 +136,13 @@ func (s *simulation) run() {
 			s.step(s.choose(onSites, onCopies))
 		}
 	}
+	for _, site := range s.sites {
+		for _, n := range site.Nodes {
+			if g := n.Gateway(); g != nil {
+				s.counts[memoryHits] += g.MemoryHits()
+			}
+		}
+	}
 	s.finish()
 	s.counts["seeds"]++
 }

@@ -38,6 +38,7 @@ type modelSite struct {
 func simulate(t *testing.T, seed uint64, counts map[string]int) {
 	RunWorld(t, seed, func(w *SimWorld) {
 		w.PrivateExtents = int(seed % 3) // with the default, maps this small are never shared
+		w.HotMemoryBytes = 64 << 10      // evicts constantly
 		s := &simulation{
 			t: w.T, world: w, seed: seed, rng: rand.New(rand.NewPCG(seed, 0)), began: time.Now(),
 			counts: counts, weights: map[simTheme]float64{}, recommended: seed%2 == 0,

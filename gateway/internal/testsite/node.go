@@ -255,7 +255,7 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	n := p.Node
 	m := seam.Machine{
 		Engine: func(o *cache.Options) {
-			o.PrivateMapExtents = n.Site.W.PrivateExtents
+			o.PrivateMapExtents, o.HotMemoryBytes = n.Site.W.PrivateExtents, n.Site.W.HotMemoryBytes
 			o.FS, o.HomeStore = vfs.Faulty(vfs.Faulty(vfs.Faulty(n.Disk, n.delaySync), n.failIfFull), n.failIfBroken), n.Maps
 			n.Maps.Fault = func(string, bool) error { return n.failIfBroken(vfs.OpWrite, "/maps/", 0, 0) }
 		},

@@ -33,7 +33,8 @@ type SimWorld struct {
 
 	T              *testing.T
 	Seed           uint64
-	PrivateExtents int // cache.Options.PrivateMapExtents of its nodes
+	PrivateExtents int   // cache.Options.PrivateMapExtents of its nodes
+	HotMemoryBytes int64 // cache.Options.HotMemoryBytes of its nodes
 	Began          time.Time
 	Net            *simnet.Network
 	sites          []*WorldSite
