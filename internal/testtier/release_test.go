@@ -75,6 +75,7 @@ func TestReleasesMatchTheRecords(t *testing.T) {
 		4: {e2e + "openapi.json.gz"},
 		6: {e2e + "level6.tar.zst"},
 		7: {e2e + "level7.tar.zst"},
+		8: {e2e + "level8.tar.zst"},
 	} {
 		for _, record := range records {
 			var listed []string
