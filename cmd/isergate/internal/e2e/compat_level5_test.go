@@ -23,6 +23,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/internal/testtier"
 )
 
 // A level 5 fixture is a site with shared maps, holds and charts that was killed with dirty data. It
@@ -405,6 +406,16 @@ func (s *level5Site) wantWitness(g *gatewayProcess) {
 	}
 }
 
+// skipIntermediate leaves a fixture to the system tier, unless its release is the first or the newest
+// with that format level. The default tests then take no longer as releases are added.
+func skipIntermediate(t *testing.T, release baseline.Release, level int) {
+	t.Helper()
+	all := baseline.FromLevel(level)
+	if release != all[0] && release != all[len(all)-1] {
+		testtier.System.Only(t)
+	}
+}
+
 // The sites of each release from 0.4.0 on open with their shared maps, holds, charts and witness.
 func TestCompatStoredLevel5(t *testing.T) {
 	t.Parallel()
@@ -413,6 +424,7 @@ func TestCompatStoredLevel5(t *testing.T) {
 	for _, release := range baseline.FromLevel(5) {
 		for kind := range level5Nodes {
 			t.Run(string(release)+"/"+kind, func(t *testing.T) {
+				skipIntermediate(t, release, 5)
 				t.Parallel()
 				archive := release.Path(kind + ".tar.zst")
 				if release.Recording() && !t.Run("record", func(t *testing.T) { recordLevel5(t, archive, kind) }) {

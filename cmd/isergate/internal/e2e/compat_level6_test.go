@@ -235,6 +235,7 @@ func TestCompatStoredLevel6(t *testing.T) {
 			return
 		}
 		t.Run(string(release)+"/data directory", func(t *testing.T) {
+			skipIntermediate(t, release, 6)
 			s := unpackLevel6(t, archive)
 			s.start()
 			s.check(s.readFromCache())
@@ -244,6 +245,7 @@ func TestCompatStoredLevel6(t *testing.T) {
 			s.extendChain(uploaded)
 		})
 		t.Run(string(release)+"/rebuild", func(t *testing.T) {
+			skipIntermediate(t, release, 6)
 			s := unpackLevel6(t, archive)
 			s.lose(".")
 			s.start().run("recovery", "rebuild")

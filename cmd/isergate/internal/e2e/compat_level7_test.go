@@ -283,6 +283,7 @@ func TestCompatStoredLevel7(t *testing.T) {
 			return
 		}
 		t.Run(string(release)+"/data directory", func(t *testing.T) {
+			skipIntermediate(t, release, 7)
 			s := unpackLevel7(t, archive)
 			s.remove(workingSetFiles)
 			s.start()
@@ -291,6 +292,7 @@ func TestCompatStoredLevel7(t *testing.T) {
 			s.wantChecksums()
 		})
 		t.Run(string(release)+"/rebuild", func(t *testing.T) {
+			skipIntermediate(t, release, 7)
 			s := unpackLevel7(t, archive)
 			s.lose(".")
 			s.start().run("recovery", "rebuild")

@@ -286,10 +286,12 @@ func TestCompatStoredLevel8(t *testing.T) {
 			return
 		}
 		t.Run(string(release)+"/locators", func(t *testing.T) {
+			skipIntermediate(t, release, 8)
 			s := unpackLevel8(t, archive)
 			s.check(s.readLocated(time.Minute))
 		})
 		t.Run(string(release)+"/data directory", func(t *testing.T) {
+			skipIntermediate(t, release, 8)
 			s := unpackLevel8(t, archive)
 			s.start()
 			s.wantImages("after the start", level8Cached)
@@ -297,6 +299,7 @@ func TestCompatStoredLevel8(t *testing.T) {
 			s.wantCatalogue()
 		})
 		t.Run(string(release)+"/rebuild", func(t *testing.T) {
+			skipIntermediate(t, release, 8)
 			s := unpackLevel8(t, archive)
 			s.lose(".")
 			s.start().run("recovery", "rebuild")
