@@ -252,7 +252,15 @@ func TestRestoreWithNewIdentity(t *testing.T) {
 }
 
 func TestImportWithLastRelease(t *testing.T) {
-	released := testtier.LastRelease().Binary(t)
+	importWithRelease(t, testtier.LastRelease().Binary(t))
+}
+
+// Release 0.6.0 is the last whose plain imports do not use passes.
+func TestImportWithoutPlainPasses(t *testing.T) {
+	importWithRelease(t, testtier.MustRelease("0.6.0").Binary(t))
+}
+
+func importWithRelease(t *testing.T, released string) {
 	t.Parallel()
 	g := newGateway(t, "--open")
 	disk := string(bytes.Repeat(halfImage, 2))
