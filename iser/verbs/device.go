@@ -22,6 +22,7 @@ import (
 const (
 	maxElements   = 16       // more would only enlarge every entry of the send queue
 	softIWARP     = 0x626d74 // vendor ID of siw
+	softRoCE      = 0xffffff // vendor ID of rxe
 	removalPeriod = 500 * time.Millisecond
 )
 
@@ -233,25 +234,4 @@ func (d *device) probe() rdma.Limits {
 		}
 	}
 	return l
-}
-
-// onReadable makes fd non-blocking, and has Go's poller call f whenever more can be read from it.
-// When stop has returned, f is not running and fd may be closed.
-func onReadable(fd C.int, f func()) (stop func(), err error) {
-	if err := unix.SetNonblock(int(fd), true); err != nil {
-		return nil, err
-	}
-	dup, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
-	if err != nil {
-		return nil, err
-	}
-	file := os.NewFile(uintptr(dup), "verbs events")
-	raw, err := file.SyscallConn()
-	if err != nil {
-		file.Close()
-		return nil, err
-	}
-	var reader sync.WaitGroup
-	reader.Go(func() { _ = raw.Read(func(uintptr) bool { f(); return false }) })
-	return func() { file.Close(); reader.Wait() }, nil
 }

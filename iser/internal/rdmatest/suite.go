@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"net"
+	"runtime"
 	"slices"
 	"syscall"
 	"testing"
@@ -27,6 +28,7 @@ func Suite(t *testing.T, p rdma.Provider, host string, longRead int) {
 		run  func(t *testing.T, client, server *side)
 	}{
 		{"messages", testMessages}, {"transfers", testTransfers}, {"limits", testLimits}, {"wait", testWait},
+		{"several waiters", testSeveralWaiters},
 		{"order", order(longRead)}, {"reuse", testReuse}, {"close", testClose}, {"abort", testAbort}, {"short receive", testShortReceive},
 		{"write past a window", refused(rdma.RemoteWrite, 1, false)},
 		{"write to a read-only window", refused(rdma.RemoteRead, 0, false)},
@@ -156,6 +158,41 @@ func testWait(t *testing.T, client, _ *side) {
 	go client.recvs.Close()
 	_, err = client.recvs.Wait(client.ctx, make([]rdma.WC, 1), false)
 	is(t, err, rdma.ErrClosed)
+}
+
+// Each of several waiters ends with its own context, and the others still get all completions.
+func testSeveralWaiters(t *testing.T, client, server *side) {
+	const waiters = 3
+	results := make(chan error, waiters)
+	wait := func(ctx context.Context) {
+		_, err := server.recvs.Wait(ctx, make([]rdma.WC, 1), false)
+		results <- err
+	}
+	for range 20 {
+		ctx, cancel := context.WithCancel(server.ctx)
+		go wait(ctx)
+		for range waiters - 1 {
+			go wait(server.ctx)
+		}
+		runtime.Gosched()
+		cancel()
+		is(t, <-results, context.Canceled)
+		for range waiters - 1 {
+			server.receive(1, 0, 1)
+			client.post(rdma.SendWR{ID: 2, Op: rdma.OpSend, Flags: rdma.Signaled})
+			client.expect(client.sends, 2, rdma.OpSend, rdma.StatusSuccess)
+		}
+		for range waiters - 1 {
+			check(t, <-results)
+		}
+	}
+	for range waiters {
+		go wait(server.ctx)
+	}
+	check(t, server.recvs.Close())
+	for range waiters {
+		is(t, <-results, rdma.ErrClosed)
+	}
 }
 
 func testClose(t *testing.T, client, server *side) {
