@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/google/uuid"
 
@@ -119,6 +120,7 @@ func (l *life) run(seed uint64) (image *vfs.Mem, synced uint64, err error) {
 	})
 
 	opts := testOptions(fs, nil)
+	opts.fastCommit = [...]time.Duration{alwaysFast, neverFast}[seed%2]
 	// The sink must exist before Open, but continue at the LSN that Open finds.
 	sink = newRecorder(0)
 	opts.Sink = sink

@@ -60,6 +60,8 @@ type Options struct {
 	Registerer prometheus.Registerer
 	// Now is the clock of Record.Time.
 	Now func() time.Time
+
+	fastCommit time.Duration // tests replace the constant of this name
 }
 
 // EnsureDefaults fills in the defaults.
@@ -87,6 +89,9 @@ func (o *Options) EnsureDefaults() {
 	}
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.fastCommit == 0 {
+		o.fastCommit = fastCommit
 	}
 }
 

@@ -107,6 +107,12 @@ func (p *pace) note(bytes int64, took time.Duration) {
 	}
 }
 
+// within reports whether one of the two newest batches took less than d. One slow batch thus
+// changes nothing, since a preempted thread looks the same.
+func (p *pace) within(d time.Duration) bool {
+	return p.beforeLast > 0 && min(p.last, p.beforeLast) < d
+}
+
 // follow moves an average towards x, and limits the effect of one slow sample.
 func follow(average, x float64) float64 {
 	if average == 0 {

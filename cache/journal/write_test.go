@@ -15,6 +15,12 @@ import (
 	"github.com/isergate/isergate/cache/vfs"
 )
 
+// Values of Options.fastCommit with which the choice of the disk thread does not depend on the machine.
+const (
+	alwaysFast = time.Hour
+	neverFast  = -1
+)
+
 func inlineWrites(t *testing.T, j *Journal) int {
 	t.Helper()
 	var m dto.Metric
@@ -52,10 +58,11 @@ func checkReplay(t *testing.T, j *Journal, want int) {
 	}
 }
 
-// divertingFS is the real file system, except that the disk thread writes to a device while one is set.
+// divertingFS is the real file system, except that writes and syncs go to a device while one is set.
 type divertingFS struct {
 	vfs.FS
-	device atomic.Pointer[vfs.File]
+	device   atomic.Pointer[vfs.File]
+	onThread atomic.Int32 // writes
 }
 
 type divertedFile struct {
@@ -69,26 +76,107 @@ func (d *divertingFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.Fil
 }
 
 func (f divertedFile) Control(do func(fd int) error) error {
+	f.fs.onThread.Add(1)
 	if device := f.fs.device.Load(); device != nil {
 		return (*device).(systemFile).Control(do)
 	}
 	return f.File.(systemFile).Control(do)
 }
 
-func openDiverted(t *testing.T, r *recorder, device string) (*Journal, *divertingFS) {
+func (f divertedFile) SyncData() error {
+	if device := f.fs.device.Load(); device != nil {
+		return (*device).SyncData()
+	}
+	return f.File.SyncData()
+}
+
+func openDivertible(t *testing.T, r *recorder, fast time.Duration) (*Journal, *divertingFS) {
 	t.Helper()
 	d := &divertingFS{FS: vfs.OS()}
 	opts := testOptions(d, r)
-	opts.Dir = t.TempDir()
+	opts.Dir, opts.fastCommit = t.TempDir(), fast
+	opts.SegmentBytes, opts.JournalBytes = 4<<20, 8<<20
 	j := mustOpen(t, opts, nil)
 	t.Cleanup(func() { _ = j.Close() })
+	return j, d
+}
+
+func openDiverted(t *testing.T, r *recorder, device string) (*Journal, *divertingFS) {
+	t.Helper()
+	j, d := openDivertible(t, r, neverFast)
+	d.divert(t, device)
+	return j, d
+}
+
+func (d *divertingFS) divert(t *testing.T, device string) {
+	t.Helper()
 	f, err := d.FS.OpenFile(device, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.Close() })
 	d.device.Store(&f)
-	return j, d
+}
+
+// warmUp commits the two batches from which a journal judges its disk.
+func warmUp(t *testing.T, j *Journal, r *recorder) {
+	t.Helper()
+	for key := range uint64(2) {
+		commitOne(t, j, r, newEntry(KindData, key, BlockSize))
+	}
+}
+
+func TestOnlySmallBatchesOnAFastDiskSkipTheThread(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		fast     time.Duration
+		bytes    int
+		onThread int32
+	}{
+		{"small and fast", alwaysFast, 2 * BlockSize, 0},
+		{"large", alwaysFast, shortBatch, 1},
+		{"slow", neverFast, 2 * BlockSize, 1},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			r := newRecorder(0)
+			j, d := openDivertible(t, r, c.fast)
+			warmUp(t, j, r)
+			d.onThread.Store(0)
+			commitOne(t, j, r, newEntry(KindData, 2, c.bytes))
+			if n := d.onThread.Load(); n != c.onThread {
+				t.Errorf("%d writes used the thread, want %d", n, c.onThread)
+			}
+			if n := inlineWrites(t, j); n != 0 {
+				t.Errorf("%d writes count as unable to use the thread, want 0", n)
+			}
+			checkReplay(t, j, 3)
+		})
+	}
+}
+
+func TestTwoSlowBatchesReturnToTheThread(t *testing.T) {
+	const fast, slow = fastCommit / 2, 2 * fastCommit
+	var p pace
+	for i, c := range []struct {
+		took time.Duration
+		want bool
+	}{{fast, false}, {fast, true}, {slow, true}, {fast, true}, {slow, true}, {slow, false}, {slow, false}, {fast, true}} {
+		p.note(BlockSize, c.took)
+		if got := p.within(fastCommit); got != c.want {
+			t.Errorf("after batch %d, of %v, the disk counts as fast: %t, want %t", i, c.took, got, c.want)
+		}
+	}
+}
+
+func TestFailedSyncOnAFastDiskIsFinal(t *testing.T) {
+	r := newRecorder(0)
+	j, d := openDivertible(t, r, alwaysFast)
+	warmUp(t, j, r)
+	d.divert(t, "/dev/null")
+	commitOne(t, j, r, newEntry(KindData, 2, BlockSize))
+	if !errors.Is(j.Err(), syscall.EINVAL) || r.syncedLSN() != 2 {
+		t.Errorf("the journal has synced LSN %d with error %v, want LSN 2 and EINVAL", r.syncedLSN(), j.Err())
+	}
 }
 
 // /dev/null accepts the write and refuses the sync.
