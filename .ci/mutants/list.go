@@ -7,6 +7,8 @@ var (
 	oldMaps     = test{pkg: "./cache", run: "TestCrashOldMaps", env: []string{"ISERGATE_SEEDS=50"}}
 	forwarding  = test{pkg: "./gateway/forward", run: "TestBrokenConnections", args: []string{"-test.count=10"}}
 	simulation  = test{pkg: "./objectstore/volumelog", run: "TestSimulation$", args: []string{"-sim.seeds", "1000"}}
+
+	stalledCommit = test{pkg: "./gateway/internal/scenario/cluster", run: "TestStalledSolitaryCommitStopsNothingElse"}
 )
 
 func journal(run string) test   { return test{pkg: "./cache/journal", run: run} }
@@ -35,6 +37,13 @@ var mutants = []mutant{
 		from: "took, err = j.timed(s.out.SyncData)",
 		to:   "took, err = j.timed(func() error { return nil })",
 		test: powerCut,
+	},
+	{
+		name: "a batch on a fast disk is not synced",
+		file: "cache/journal/write.go",
+		from: "if j.skipsThread(bytes) {",
+		to:   "if j.skipsThread(bytes) {\n\t\t\treturn writeAll(s, iov, block, bytes)\n\t\t}\n\t\tif false {",
+		test: journal("TestFailedSyncOnAFastDiskIsFinal"),
 	},
 	{
 		name: "the journal's disk thread does not sync",
@@ -246,6 +255,36 @@ var mutants = []mutant{
 		from: "if !p.Found {",
 		to:   "if false {",
 		test: engine("TestOnlyVerifiedDataBecomesHot"),
+	},
+
+	// A stalled disk stops only the commands that need it.
+	{
+		name: "a commit on a fast disk keeps its processor while the disk stalls",
+		file: "cache/vfs/os_linux.go",
+		from: "n, _, errno := unix.Syscall6(call,",
+		to:   "n, _, errno := unix.RawSyscall6(call,",
+		test: journal("TestFastDiskThatStallsStopsOnlyCommits/ext4"),
+	},
+	{
+		name: "a receiver that waits for a stalled commit is not relieved",
+		file: "iser/iscsi/turn.go",
+		from: "if idle && n%2 == 1 {",
+		to:   "if false {",
+		test: stalledCommit,
+	},
+	{
+		name: "a stalled commit ends the node's lease",
+		file: "cluster/extend.go",
+		from: "journal := m.opt.Stalled()",
+		to:   "journal := time.Duration(0)",
+		test: stalledCommit,
+	},
+	{
+		name: "a stalled commit holds the lock that other commands need",
+		file: "cache/journal/write.go",
+		from: "if j.skipsThread(bytes) {",
+		to:   "if j.mu.Lock(); true {\n\t\t\tdefer j.mu.Unlock()",
+		test: stalledCommit,
 	},
 
 	// Nothing of an older owner reaches the bucket (P4).

@@ -3,6 +3,8 @@ package iscsi
 import (
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 func TestBatchesStayInlineWhileFastOnAverage(t *testing.T) {
@@ -32,4 +34,43 @@ func TestBatchesStayInlineWhileFastOnAverage(t *testing.T) {
 	}
 	u.observe(8*hit, true, false) // with cold caches
 	fastBatches()
+}
+
+// handOffs runs commands on a receiver, and returns how many had another goroutine receive.
+func handOffs(commands int, solitary bool, command func(*taskContext)) (n int) {
+	c := &conn{srv: &Server{workers: newWorkers()}}
+	for range commands {
+		idle := &worker{next: make(chan job, 1)}
+		c.srv.workers.idle = []*worker{idle}
+		c.turn.n.Store(1)
+		var ctx taskContext
+		ctx.receiver.Store(c)
+		ctx.solitary.Store(solitary)
+		command(&ctx)
+		n += len(idle.next)
+	}
+	return n
+}
+
+func TestOnlySolitarySyncsStayOnTheReceiver(t *testing.T) {
+	const commands = 4 * soloAfter
+	quorum := func(ctx *taskContext) {
+		scsi.WillSync(ctx)
+		ctx.Done()
+	}
+	for _, c := range []struct {
+		name     string
+		solitary bool
+		command  func(*taskContext)
+		want     int
+	}{
+		{"a sync that asks for Done", true, quorum, commands / soloAfter},
+		{"the same among other commands", false, quorum, commands},
+		{"an unannounced wait", true, func(ctx *taskContext) { ctx.Done() }, commands},
+		{"a long wait after a sync", true, func(ctx *taskContext) { quorum(ctx); scsi.WillWait(ctx) }, commands},
+	} {
+		if got := handOffs(commands, c.solitary, c.command); got != c.want {
+			t.Errorf("%s: %d of %d commands were handed off, want %d", c.name, got, commands, c.want)
+		}
+	}
 }

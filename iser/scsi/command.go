@@ -102,7 +102,7 @@ type Result struct {
 // Waiter is a context that wants to know before its command waits.
 type Waiter interface {
 	context.Context
-	// WillWait does not block, and may be called more than once. With brief the wait is one for a local device.
+	// WillWait does not block, and may be called more than once. With brief the wait is one for a sync: see WillSync.
 	WillWait(brief bool)
 }
 
@@ -115,8 +115,9 @@ func WillWait(ctx context.Context) {
 	}
 }
 
-// WillSync is WillWait before a sync of a local device. That takes hardly longer than to have another goroutine do what else there is, so an
-// initiator that never has anything else in progress is better served without.
+// WillSync is WillWait before a sync, of a local device or of its replicas. That takes hardly longer than
+// a hand-off to another goroutine, so an initiator that never has anything else in progress is better
+// served without one. The command may then ask for Done without announcing a longer wait.
 func WillSync(ctx context.Context) {
 	if w, ok := ctx.(Waiter); ok {
 		w.WillWait(true)
