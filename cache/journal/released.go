@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/isergate/isergate/cache/internal/aio"
 	"github.com/isergate/isergate/cache/vfs"
 )
 
@@ -101,6 +102,19 @@ func (b Blocks) Prefetch(generation uint64, block, n uint32) {
 // ErrReleased if the slot has been reused.
 func (b Blocks) Read(generation uint64, block uint32, p []byte, direct bool) (err error) {
 	return b.ReadFor(context.Background(), generation, block, p, direct)
+}
+
+// ReadQueued is a direct ReadFor that joins the batches of q.
+func (b Blocks) ReadQueued(ctx context.Context, q *aio.Queue, generation uint64, block uint32, p []byte) error {
+	s := b.slot(generation)
+	if s == nil {
+		return ErrReleased
+	}
+	err := q.ReadAt(ctx, s.out, p, int64(block)*BlockSize)
+	if !b.Holds(generation) {
+		return ErrReleased
+	}
+	return err
 }
 
 // ReadFor is Read that calls vfs.WillWait before it waits for the device. ctx does not end the read.

@@ -14,6 +14,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/internal/aio"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -61,6 +62,10 @@ func (j *fakeJournal) ReadFor(_ context.Context, generation uint64, block uint32
 		p = p[copy(p, blockOf(generation, block)):]
 	}
 	return nil
+}
+
+func (j *fakeJournal) ReadQueued(ctx context.Context, _ *aio.Queue, generation uint64, block uint32, p []byte) error {
+	return j.ReadFor(ctx, generation, block, p, true)
 }
 
 var testVolume = uuid.UUID{1}

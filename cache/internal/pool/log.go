@@ -267,6 +267,7 @@ func (ix *Index) Close() {
 	close(ix.log.stop)
 	<-ix.log.done
 	ix.output.close()
+	ix.batches.close()
 	ix.handles.closeAll()
 }
 

@@ -12,13 +12,10 @@ const (
 // loadIfPaid counts a host's read of a segment. Once such reads would have paid for loading it, each
 // further one loads a step of it into the page cache. That happens once, and only while the journal has
 // the segment, so that data which exceeds the memory is not read over and over.
-func (ix *Index) loadIfPaid(id uint64) {
-	ix.mu.RLock()
-	s := ix.segments[id]
-	ix.mu.RUnlock()
-	size := ix.opt.SegmentBytes
+func (ix *Index) loadIfPaid(s *segment) {
+	id, size := s.id, ix.opt.SegmentBytes
 	paid, steps := size/loadedPerRead, size/loadStep
-	if s == nil || s.reads.Load() >= paid+steps {
+	if s.reads.Load() >= paid+steps {
 		return
 	}
 	step := s.reads.Add(1) - 1 - paid

@@ -29,6 +29,7 @@ type want struct {
 // reading is the memory of one Read.
 type reading struct {
 	wants  []want
+	waits  waitWatcher
 	window []byte
 	seals  [windowBlocks * sealBytes]byte
 }
@@ -63,8 +64,11 @@ func (ix *Index) Read(ctx context.Context, id uuid.UUID, parts []extent.Extent, 
 				r.wants = append(r.wants, want{at: at, into: &pieces[i]})
 			}
 		}
-		if ix.readWants(ctx, id, r, direct); hit != nil && len(r.wants) > 0 {
-			ix.loadIfPaid(r.wants[0].at.Loc.Ref)
+		slices.SortFunc(r.wants, func(a, b want) int { return ByLocation(a.at, b.at) })
+		if hit != nil && len(r.wants) > 0 {
+			ix.readForHost(ctx, id, r)
+		} else {
+			ix.readWants(ctx, id, r, direct)
 		}
 		for _, w := range r.wants {
 			switch {
@@ -93,8 +97,8 @@ func (ix *Index) discard(id uuid.UUID, w want) bool {
 	return true
 }
 
+// readWants reads sorted wants.
 func (ix *Index) readWants(ctx context.Context, id uuid.UUID, r *reading, direct bool) {
-	slices.SortFunc(r.wants, func(a, b want) int { return ByLocation(a.at, b.at) })
 	for rest := r.wants; len(rest) > 0 && !direct; { // the device reads scattered pieces in parallel
 		n, first, end := nextSpan(len(rest), func(i int) *extent.Extent { return &rest[i].at })
 		if len(rest) < len(r.wants) {
@@ -191,7 +195,12 @@ func (ix *Index) takeIfSealed(id uuid.UUID, w *want, first uint32, window []byte
 // readBlocks reads from the segment's file, or from the journal.
 func (ix *Index) readBlocks(ctx context.Context, segment uint64, first uint32, p []byte, direct bool) error {
 	if !ix.hasFile(segment) {
-		err := ix.opt.Journal.ReadFor(ctx, segment, first, p, direct)
+		var err error
+		if q := ix.batches.queue.Load(); direct && q != nil {
+			err = ix.opt.Journal.ReadQueued(ctx, q, segment, first, p)
+		} else {
+			err = ix.opt.Journal.ReadFor(ctx, segment, first, p, direct)
+		}
 		if err == nil || !ix.hasFile(segment) { // the journal may have handed it over meanwhile
 			return err
 		}
