@@ -13,8 +13,12 @@ import (
 
 // This file takes one sample of the adapter part.
 
-// maxAdapterWindows ends a load that does not become steady. A window lasts half of -time.
-const maxAdapterWindows = 9
+const (
+	// maxAdapterWindows ends a load that does not become steady. A window lasts half of -time.
+	maxAdapterWindows = 9
+	// maxDownloaded is the share of a read load's bytes that may come from the bucket without a note.
+	maxDownloaded = 0.01
+)
 
 // adapterWindow is a window with what the stand-in reported of it.
 type adapterWindow struct {
@@ -39,6 +43,9 @@ func (s *adapterSite) measure(ctx context.Context, l adapterLoad) error {
 	if err != nil {
 		return err
 	}
+	if err := s.profileLoad(ctx, l); err != nil {
+		return err
+	}
 	if l.pattern.Writes() {
 		if _, err := s.run(ctx, sequentialPass(l.access.span(s.scale()))); err != nil {
 			return fmt.Errorf("read back: %w", err)
@@ -46,6 +53,9 @@ func (s *adapterSite) measure(ctx context.Context, l adapterLoad) error {
 	}
 	m := samples[0]
 	s.report.add(l.workload, s.target, m)
+	if !l.pattern.Writes() && m.Downloaded > maxDownloaded {
+		s.note(fmt.Sprintf("%s on `%s` also read from the bucket.", l.title(), s.target))
+	}
 	s.say("%-12s %-8s %8.0f IOPS, CPU %.2f µs, %.2f switches, p50 %.1f µs, p99 %.0f µs, disk reads %.2f, stolen %s",
 		l.key, s.target, m.PerSecond, m.CPUPerOp, m.SwitchesPerOp, m.P50, m.P99, m.DiskRead, percent(m.Stolen))
 	return s.save()
@@ -54,9 +64,15 @@ func (s *adapterSite) measure(ctx context.Context, l adapterLoad) error {
 // load returns the request for one window.
 func (s *adapterSite) load(l adapterLoad) adaptertest.Load {
 	load := adaptertest.Load{Bytes: int64(l.block), Depth: int64(l.depth), Span: l.access.span(s.scale()), Order: l.access.order(),
-		Count: math.MaxInt64, Duration: s.o.Time / 2, Turn: l.turn, Writes: l.pattern.Writes(), Flushes: l.flushes}
+		Count: math.MaxInt64, Duration: s.o.Time / 2, Turn: l.turn, Writes: l.pattern.Writes(), Flushes: l.flushes,
+		Yields: s.cores.crowded(s.copies)}
 	if l.pattern == bench.Write {
 		load.Order = adaptertest.Sequential
+	}
+	if l.access == diskReads { // earlier loads have left some of their data in a node's own cache
+		load.Offset = cachedReads.span(s.scale())
+		load.Span -= load.Offset
+		load.Count = load.Span / load.Bytes // a second pass would hit the page cache
 	}
 	return load
 }
@@ -68,7 +84,6 @@ func (s *adapterSite) warm(ctx context.Context, l adapterLoad) error {
 	var steps int
 	switch l.access {
 	case hotReads: // a cache may admit a block only when it is read again
-		load.Bytes = max(load.Bytes, 16<<10)
 		load.Order, load.Count, steps = adaptertest.Shuffled, load.Span/load.Bytes, 3
 	case cachedReads:
 		if _, err := s.run(ctx, sequentialPass(load.Span)); err != nil {
@@ -157,9 +172,6 @@ func (s *adapterSite) runWindow(ctx context.Context, l adapterLoad) (w adapterWi
 	}
 	load := s.load(l)
 	load.First = s.position
-	if l.access == diskReads { // a second pass would hit the page cache
-		load.Count = load.Span / load.Bytes
-	}
 	ticks := readTicks()
 	before, err := s.usage(ctx)
 	if err != nil {

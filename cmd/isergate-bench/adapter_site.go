@@ -66,11 +66,9 @@ func (s *adapterSite) start(ctx context.Context, h *harness, loads []adapterLoad
 	return s.fill(ctx)
 }
 
-// displacement is how much must be written after the loads' data to push that out of the write
-// buffers and the journal.
-func (s *adapterSite) displacement() int64 {
-	return min(s.scale()/2, max(s.o.Memory/4, s.o.Journal))
-}
+// displacement is how much a node gets after the loads' data, to push that out of its write buffers.
+// Those have a quarter of its memory.
+func (s *adapterSite) displacement() int64 { return s.scale() / 2 }
 
 // loadStandIn prepares the start of the site's next process.
 func (s *adapterSite) loadStandIn(name string, cmd *exec.Cmd) error {
@@ -136,11 +134,11 @@ func (s *adapterSite) ended() (err error) {
 	return err
 }
 
-// fill writes the volume. Before loads of writes it repeats that until a node has to reuse its files.
+// fill writes the volume. Before loads of writes it repeats that, so that a node's buffers and journal have wrapped.
 func (s *adapterSite) fill(ctx context.Context) error {
 	bytes := s.o.Size
-	if s.storage == inMemory && s.nodes != nil {
-		bytes = 3*s.o.Size + s.displacement()
+	if s.storage != onDisk && s.nodes != nil {
+		bytes += s.displacement()
 	}
 	load := sequentialPass(s.o.Size)
 	load.Writes, load.Count = true, bytes/load.Bytes
@@ -161,7 +159,6 @@ func sequentialPass(span int64) adaptertest.Load {
 
 // run runs a load, and verifies what it reads.
 func (s *adapterSite) run(ctx context.Context, load adaptertest.Load) (adaptertest.Result, error) {
-	load.Yields = s.cores.crowded(s.copies)
 	result, err := s.hosts[0].Run(ctx, load)
 	if err != nil && ctx.Err() == nil {
 		select {

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/isergate/isergate/gateway/units"
 )
@@ -105,8 +107,8 @@ func (r *Report) adapterRoundsSection() section {
 			judge(figure{"IOPS", perSecond}, roundRatios(current, last, perSecond))
 		}
 	}
-	return section{tables: []table{t}, about: []string{
-		fmt.Sprintf("Workloads that were over 10%% slower than the last release in every round: %d %v", len(regressed), regressed)}}
+	verdict := "Over 10% slower than the last release in every round: " + cmp.Or(strings.Join(regressed, ", "), "none") + "."
+	return section{tables: []table{t}, about: []string{verdict}}
 }
 
 // adapterGoal limits the ratio of one of isergate's costs to that of another target.

@@ -7,6 +7,8 @@
 //     targets. sample.go takes one sample, and verdicts.go judges a run.
 //   - aged: BenchmarkAgedVolume of package cache. It measures the source tree, not -isergate.
 //   - fleet: creation and failover of many volumes, once. Sessions retry unit attentions at once.
+//   - adapter: iSER on the stand-in for an RDMA adapter, with verbs builds. adapter_loads.go lists
+//     the loads, adapter_site.go starts a target, and adapter_sample.go takes one sample.
 //
 // # Go benchmarks
 //

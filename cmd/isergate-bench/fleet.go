@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -55,7 +56,7 @@ func (h *harness) timed(ctx context.Context, task string, profiled []*gateway, d
 // "go tool pprof NAME.*.cpu".
 func (g *gateway) profileWhile(ctx, running context.Context, name string) (err error) {
 	for n := 0; err == nil && g.h.o.Profile != "" && running.Err() == nil; n++ {
-		err = fetch(ctx, "http://"+g.pprof+"/debug/pprof/profile?seconds=2", filepath.Join(g.h.o.Profile, fmt.Sprintf("%s.%d.cpu", name, n)))
+		err = fetch(ctx, http.DefaultClient, "http://"+g.pprof+"/debug/pprof/profile?seconds=2", filepath.Join(g.h.o.Profile, fmt.Sprintf("%s.%d.cpu", name, n)))
 	}
 	return err
 }

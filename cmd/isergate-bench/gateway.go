@@ -161,8 +161,8 @@ func (m metrics) sum(name string, labels ...string) (sum float64) {
 }
 
 // fetch gets a URL into a file.
-func fetch(ctx context.Context, url, file string) error {
-	body, err := get(ctx, http.DefaultClient, url)
+func fetch(ctx context.Context, client *http.Client, url, file string) error {
+	body, err := get(ctx, client, url)
 	if err != nil {
 		return err
 	}

@@ -17,12 +17,7 @@ const evictionUnit = 2 << 20
 // limitPageCache evicts random ranges of the site's files, until about limit bytes of them are cached.
 // The files must be synced.
 func (s *site) limitPageCache(limit int64) error {
-	var cached int64
-	err := s.eachFile(func(fd int) error {
-		n, err := cachedBytes(fd)
-		cached += n
-		return err
-	})
+	cached, err := s.pageCacheBytes()
 	if err != nil || cached <= limit {
 		return err
 	}
@@ -37,6 +32,15 @@ func (s *site) limitPageCache(limit int64) error {
 		}
 		return err
 	})
+}
+
+func (s *site) pageCacheBytes() (sum int64, err error) {
+	err = s.eachFile(func(fd int) error {
+		cached, err := cachedBytes(fd)
+		sum += cached
+		return err
+	})
+	return sum, err
 }
 
 // cachedBytes returns how much of a file is in the page cache.

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -45,6 +47,15 @@ func (l *launcher) onThread(f func() error) error {
 	result := make(chan error)
 	l.starts <- func() { result <- f() }
 	return <-result
+}
+
+// dial connects to an IP address in the programs' network namespace.
+func (l *launcher) dial(ctx context.Context, network, address string) (conn net.Conn, err error) {
+	err = l.onThread(func() (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, network, address)
+		return err
+	})
+	return conn, err
 }
 
 // close kills what still runs. Nothing may be started afterwards.

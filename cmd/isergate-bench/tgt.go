@@ -99,8 +99,10 @@ func (t *tgt) configure(ctx context.Context, layout tgtLayout) error {
 		steps = append(steps, []string{"--op", "new", "--mode", "logicalunit", "--tid", "1", "--lun", strconv.Itoa(lun), "--bstype", layout.store, "-b", image},
 			[]string{"--op", "update", "--mode", "logicalunit", "--tid", "1", "--lun", strconv.Itoa(lun), "--params", writeThrough})
 	}
-	steps = append(steps, []string{"--op", "bind", "--mode", "target", "--tid", "1", "-I", "ALL"},
-		[]string{"--op", "bind", "--mode", "target", "--tid", "1", "--initiator-name", initiatorName}) // iSER checks only names
+	steps = append(steps, []string{"--op", "bind", "--mode", "target", "--tid", "1", "-I", "ALL"})
+	if t.driver == "iser" { // it also wants the initiator's name
+		steps = append(steps, []string{"--op", "bind", "--mode", "target", "--tid", "1", "--initiator-name", initiatorName})
+	}
 	for _, step := range steps {
 		if err := t.admin(ctx, step...); err != nil {
 			return err
