@@ -98,7 +98,7 @@ type writerFunc func(p []byte) (int, error)
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
 func TestUsage(t *testing.T) {
-	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-stolen", "101"}, {"-stolen", "NaN"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"-figures", "saved", "-size", "16MiB"}, {"surplus"}, {"-nonsense"}} {
+	for _, args := range [][]string{{"-rounds", "0"}, {"-time", "1ms"}, {"-stolen", "101"}, {"-stolen", "NaN"}, {"-size", "1MiB"}, {"-journal", "1MiB"}, {"-cases", "none"}, {"-targets", "none"}, {"-parts", "none"}, {"-size", "many"}, {"-figures", "saved", "-quick"}, {"-figures", "saved", "-size", "16MiB"}, {"-parts", "adapter,fleet"}, {"-parts", "adapter", "-memory", "1MiB"}, {"-parts", "adapter", "-targets", "ceph"}, {"-parts", "adapter", "-cases", "mixed"}, {"surplus"}, {"-nonsense"}} {
 		var problems bytes.Buffer
 		if err := command(t.Context(), args, &problems, &problems); !errors.Is(err, errUsage) || problems.Len() == 0 {
 			t.Errorf("%q: %v, %s", args, err, &problems)
