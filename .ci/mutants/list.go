@@ -230,6 +230,7 @@ var mutants = []mutant{
 	// Hot blocks are current, and stay while they are lent (T14, RC13 to RC15).
 	staleBlock("a write", engineCrash),
 	staleBlock("a discard", engine("TestHotDataIsNeverStale/discard"),
+		edit{"cache/read.go", "if len(b.dirty) > 0 || len(b.plan) == 0", "if len(b.plan) == 0"},
 		edit{"cache/read.go", "if x := &b.plan[i]; x.Kind != extent.Zero {\n\t\t\tb.zeros", "if x := &b.plan[i]; true {\n\t\t\tb.zeros"}),
 	staleBlock("a revert", engine("TestHotDataIsNeverStale/revert")),
 	staleBlock("a failover", test{pkg: "./gateway/internal/scenario/cluster", run: "TestHotDataIsNotServedAfterAFailover"}),
