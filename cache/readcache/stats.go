@@ -10,7 +10,7 @@ type stats struct {
 
 func (s *stats) init(c *Cache, r prometheus.Registerer) {
 	const ns, sub = "isergate", "readcache"
-	hits := prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "hits_total", Help: "Chunks found in the read cache."}, []string{"tier"})
+	hits := prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: "hits_total", Help: "Reads found in the read cache. A large read counts once for each 64 KiB."}, []string{"tier"})
 	s.memoryHits, s.mediaHits = hits.WithLabelValues("memory"), hits.WithLabelValues("media")
 	counter := func(name, help string) prometheus.Counter {
 		return prometheus.NewCounter(prometheus.CounterOpts{Namespace: ns, Subsystem: sub, Name: name, Help: help})
