@@ -47,3 +47,16 @@ func TestBusyWaiterYieldsOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestFruitlessSpinsBecomeRare(t *testing.T) {
+	pause := 0
+	for _, want := range []int{8, 16, 32, 64, 64} {
+		pause = nextPause(pause, false)
+		if pause != want {
+			t.Errorf("a fruitless spin is followed by %d waits without one, want %d", pause, want)
+		}
+	}
+	if pause = nextPause(pause, true); pause != 0 {
+		t.Errorf("a successful spin is followed by %d waits without one, want 0", pause)
+	}
+}
