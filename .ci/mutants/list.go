@@ -269,8 +269,8 @@ var mutants = []mutant{
 	{
 		name: "a receiver that waits for a stalled commit is not relieved",
 		file: "iser/iscsi/turn.go",
-		from: "if idle && n%2 == 1 {",
-		to:   "if false {",
+		from: "u.timer.Reset(watchTimeout)",
+		to:   "",
 		test: stalledCommit,
 	},
 	{

@@ -2,6 +2,7 @@ package iscsi
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/isergate/isergate/iser/scsi"
@@ -72,5 +73,32 @@ func TestOnlySolitarySyncsStayOnTheReceiver(t *testing.T) {
 		if got := handOffs(commands, c.solitary, c.command); got != c.want {
 			t.Errorf("%s: %d of %d commands were handed off, want %d", c.name, got, commands, c.want)
 		}
+	}
+}
+
+// I8: the watch does not expire while commands come and go, and relieves a receiver in time wherever its
+// command falls in the period.
+func TestWatchExpiresOnlyForLongCommands(t *testing.T) {
+	for before := range 25 {
+		synctest.Test(t, func(t *testing.T) {
+			idle := &worker{next: make(chan job, 1)}
+			c := &conn{srv: &Server{workers: &workers{idle: []*worker{idle}}}}
+			u := &c.turn
+			u.init(c)
+			for range before {
+				n, _ := u.watch()
+				time.Sleep(time.Millisecond)
+				synctest.Wait()
+				if u.due.Load() == 0 || !u.n.CompareAndSwap(n, n+1) {
+					t.Fatal("the watch has expired during commands of 1 ms")
+				}
+			}
+			u.watch()
+			time.Sleep(watchTimeout)
+			synctest.Wait()
+			if len(idle.next) == 0 {
+				t.Errorf("after %d short commands, a long one keeps the receiver for over %v", before, watchTimeout)
+			}
+		})
 	}
 }
