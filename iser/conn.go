@@ -45,6 +45,8 @@ type Conn struct {
 	surplus bool // see surplusLocked
 	passed  bool // Receive has left its reference to the next one
 
+	prefetched byte // keeps the compiler from dropping the reads of prefetchHeaders
+
 	// ahead: a Receive has left its reference to the next one, which then takes no lock. It becomes true under mu, and teardown takes the reference if it is still there.
 	ahead atomic.Bool
 
@@ -138,7 +140,9 @@ func (c *Conn) addBuffer(e rdma.SGE) int {
 }
 
 // Traits implements iscsi.Datamover.
-func (c *Conn) Traits() iscsi.Traits { return iscsi.Traits{Transport: "iser", RDMA: true} }
+func (c *Conn) Traits() iscsi.Traits {
+	return iscsi.Traits{Transport: "iser", RDMA: true, Offloads: c.t.adapter}
+}
 
 // LocalAddr implements iscsi.Datamover.
 func (c *Conn) LocalAddr() net.Addr { return c.local }

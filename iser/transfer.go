@@ -39,6 +39,7 @@ type transfer struct {
 	deferred []rdma.SendWR // RDMA Writes that wait for the response, to be posted with it
 	copies   []*small      // the bytes of the first of them, nil if they were not copied
 	direct   bool          // one of them uses memory of the task until it is complete
+	alone    bool          // see admitLargeLoan
 }
 
 // piece is received data that was not taken.
@@ -318,7 +319,11 @@ func (c *Conn) PutData(ctx context.Context, t *iscsi.Task, from [][]byte, off in
 		c.deferSmall(tr, from, remote, t.Held)
 		return nil
 	}
-	if t.Held && c.deferHeld(tr, &in, n, remote) {
+	deferred := t.Held && c.deferHeld(tr, &in, n, remote)
+	if c.t.adapter && t.InLength() > maxLoan {
+		c.admitLargeLoan(ctx, tr)
+	}
+	if deferred {
 		return nil
 	}
 	for left := n; left > 0; {

@@ -13,6 +13,7 @@ var (
 
 func journal(run string) test   { return test{pkg: "./cache/journal", run: run} }
 func engine(run string) test    { return test{pkg: "./cache", run: run} }
+func datamover(run string) test { return test{pkg: "./iser", run: run} }
 func volumelog(run string) test { return test{pkg: "./objectstore/volumelog", run: run} }
 
 // staleBlock lends hot blocks whatever their version, and removes further guards of an event.
@@ -256,6 +257,44 @@ var mutants = []mutant{
 		from: "if !p.Found {",
 		to:   "if false {",
 		test: engine("TestOnlyVerifiedDataBecomesHot"),
+	},
+
+	// The front end releases a read's memory only when the adapter has let go of it (E1).
+	{
+		name: "a loan is released before its completion",
+		file: "iser/adapter.go",
+		from: "func (c *Conn) reapLoans() {",
+		to:   "func (c *Conn) reapLoans() {\n\tc.mu.Lock()\n\tc.returnLoansLocked(c.q.posted)\n\tc.mu.Unlock()",
+		test: datamover("TestLoanOutlastsTheAdapter"),
+	},
+	{
+		name: "a timeout releases loans before the queue pair is closed",
+		file: "iser/adapter.go",
+		from: "c.failLocked(errBacklog)",
+		to:   "c.returnLoansLocked(c.q.posted)\n\t\tc.failLocked(errBacklog)",
+		test: datamover("TestLoanOutlastsTheAdapterAtATimeout"),
+	},
+	{
+		name: "a logout releases loans before the queue pair is closed",
+		file: "iser/conn.go",
+		from: "c.drain()\n",
+		to:   "c.drain()\n\t\tc.mu.Lock()\n\t\tc.returnLoansLocked(c.q.posted)\n\t\tc.mu.Unlock()\n",
+		also: []edit{{"iser/complete.go", "c.await(&q.drained)", ""}},
+		test: datamover("TestLoanOutlastsTheAdapter$/logout"),
+	},
+	{
+		name: "a lost connection releases loans before its queue pair is closed",
+		file: "iser/conn.go",
+		from: "func (c *Conn) teardown() {",
+		to:   "func (c *Conn) teardown() {\n\tc.mu.Lock()\n\tc.returnLoansLocked(c.q.posted)\n\tc.mu.Unlock()",
+		test: datamover("TestLoanOutlastsTheAdapter$/connection_loss"),
+	},
+	{
+		name: "an abort releases the memory of a read that is being sent",
+		file: "iser/iscsi/task.go",
+		from: "\tcase taskResponding:\n\t\treturn false",
+		to:   "\tcase taskResponding:\n\t\tif loan := t.TakeLoan(); loan != nil {\n\t\t\tloan.Release()\n\t\t}\n\t\treturn false",
+		test: datamover("TestLoanOutlastsTheAdapter$/abort"),
 	},
 
 	// A stalled disk stops only the commands that need it.

@@ -67,6 +67,9 @@ type Traits struct {
 	RDMARequired bool
 	// Device and Link name the RDMA adapter of the connection and its kind of network, if it has one.
 	Device, Link string
+	// Offloads: a device sends read data, so the amount does not delay PutData. The Datamover itself
+	// announces the waits of a large read (scsi.WillWait).
+	Offloads bool
 }
 
 // message reports whether login runs in messages: there is no other mode to fall back to (RFC 7145, 5.1).

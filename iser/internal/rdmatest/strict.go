@@ -25,6 +25,7 @@ var SmallLimits = rdma.Limits{SendSGE: 6, ReadSGE: 1, Inline: 80, SendInvalidate
 //   - Read-only memory cannot be registered for writing.
 //   - A queue pair may be smaller than requested, and an orderly close may wait for the peer. See
 //     Grant and Silence.
+//   - A peer may stop acknowledging what it receives. See HoldCompletions.
 //
 // Each completion queue must serve one work queue, and send IDs must increase.
 func Strict(t testing.TB, p rdma.Provider, l rdma.Limits) *Adapter {
@@ -37,6 +38,8 @@ type Adapter struct {
 	t       testing.TB
 	limits  rdma.Limits
 	waiting atomic.Int32
+	held    atomic.Bool  // see HoldCompletions
+	sending atomic.Int32 // see AwaitsSends
 
 	mu               sync.Mutex // guards all below
 	inline, elements int
@@ -59,6 +62,13 @@ func (s *Adapter) Silence() (resume func()) {
 	s.silence = silence
 	return sync.OnceFunc(func() { close(silence) })
 }
+
+// HoldCompletions keeps all further sends from completing, although their data arrives. So does a
+// device that gets no acknowledgements: it may read the memory again until the queue pair is closed.
+func (s *Adapter) HoldCompletions() { s.held.Store(true) }
+
+// AwaitsSends reports whether a caller waits for the completion of a send.
+func (s *Adapter) AwaitsSends() bool { return s.sending.Load() > 0 }
 
 // Waiting returns how many calls of Close wait for the end of a silence.
 func (s *Adapter) Waiting() int { return int(s.waiting.Load()) }
@@ -251,6 +261,10 @@ func (c *strictCQ) Poll(wc []rdma.WC) (int, error) {
 }
 
 func (c *strictCQ) Wait(ctx context.Context, wc []rdma.WC, solicited bool) (int, error) {
+	if c.sender != nil {
+		c.sender.s.sending.Add(1)
+		defer c.sender.s.sending.Add(-1)
+	}
 	for {
 		n, err := c.CQ.Wait(ctx, wc, solicited)
 		runtime.Gosched()
@@ -262,6 +276,9 @@ func (c *strictCQ) Wait(ctx context.Context, wc []rdma.WC, solicited bool) (int,
 
 func (c *strictCQ) filter(wc []rdma.WC) int {
 	wc = slices.DeleteFunc(wc, func(w rdma.WC) bool { return w.Status == rdma.StatusFlushed })
+	if c.sender != nil && c.sender.s.held.Load() {
+		return 0
+	}
 	for i := range wc {
 		wc[i].Op = 0
 	}
