@@ -37,8 +37,7 @@ func (q *queuePair) postReceives(wrs []C.struct_vs_wr, sges []C.struct_ibv_sge) 
 	return callUnscheduled(&C.struct_vs_call{kind: C.VS_POST_RECV, qp: q.hw, wr: &wrs[0], n: n, sge: sge})
 }
 
-// software reports whether the device is siw or rxe. Older versions of rxe have no vendor ID.
+// software reports whether the device is siw or rxe.
 func (d *device) software() bool {
-	vendor := d.attr.vendor_id
-	return vendor == softIWARP || vendor == softRoCE || vendor == 0
+	return d.attr.vendor_id == softIWARP || d.attr.vendor_id == softRoCE
 }

@@ -3,6 +3,7 @@
 package verbs
 
 import (
+	"os"
 	"runtime"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 func TestPostsAndPollsBypassTheScheduler(t *testing.T) {
 	const messages = 8
 	d, _, host := adapter(t)
-	if d.software() {
+	if d.software() && os.Getenv(standInVariable) == "" {
 		t.Skip("a software device posts by cgo calls")
 	}
 	client, server := rdmatest.Connect(t, d, host)
