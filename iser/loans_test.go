@@ -37,24 +37,24 @@ func TestLoanOutlastsTheAdapter(t *testing.T) {
 		{"new login", func(r *rig, _ *client, _ pdu.TaskTag) { r.dial(dialing{}).tryLogin(normalKeys...) }},
 	} {
 		for _, read := range []struct {
-			name   string
-			size   int
-			beside bool // another command is in progress, so that the task of a large read waits
-		}{{"small", 4 << 10, false}, {"large", 256 << 10, false}, {"waiting", 256 << 10, true}} {
+			name  string
+			size  int
+			waits bool // the read has several steps, and its task waits for the first
+		}{{"small", 4 << 10, false}, {"large", 256 << 10, false}, {"in steps", 2 << 20, true}} {
 			t.Run(way.name+" "+read.name, func(t *testing.T) {
 				t.Parallel()
 				r := newRig(t, func(r *rig, i *iscsi.Options, o *iser.Options) {
 					r.limits, i.AbortWait, o.ReadTimeout = &rdmatest.SmallLimits, 50*time.Millisecond, 10*patience
 				})
-				want := pattern(1, read.size)
+				exposed := min(read.size, 1<<20) // no further step is reached
+				want := pattern(1, exposed)
 				c := r.ready(dialing{})
-				c.good(write16(0, read.size/512), 0, want)
+				c.good(write16(0, exposed/512), 0, want)
 				r.strict.HoldCompletions()
-				if read.beside {
-					c.command(write16(1024, 32), 0, pattern(2, 16<<10), 0) // its RDMA Read never completes
-				}
-				cmd := c.command(read16(0, read.size/512), read.size, nil, 0)
-				if got := c.finish(cmd); !bytes.Equal(got.data, want) {
+				cmd := c.command(read16(0, read.size/512), exposed, nil, 0, func(p *pdu.SCSICommand, _ *head) { p.EDTL = uint32(read.size) })
+				if read.waits {
+					await(t, "the task waits for a completion", r.strict.AwaitsSends)
+				} else if got := c.finish(cmd); !bytes.Equal(got.data, want) {
 					t.Error("the read returned other data")
 				}
 				way.end(r, c, cmd.itt)

@@ -291,7 +291,7 @@ func TestShutdownWithPeerThatDoesNotRead(t *testing.T) {
 	s.Conn.(*net.TCPConn).SetReadBuffer(64 << 10)
 	c.login()
 	c.run(make([]byte, 6), 0, nil)
-	giveUp := r.fill(c, s, 1<<20)
+	giveUp := r.fill(c, s, 2<<20) // in two steps, so that the commands wait on an adapter too
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if err := r.srv.Shutdown(ctx); !errors.Is(err, context.Canceled) || errors.Is(err, iscsi.ErrStuck) {

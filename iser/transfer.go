@@ -7,6 +7,7 @@ import (
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/rdma"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // transfer is the data of one SCSI command. It is made when the command is received and lives until Release.
@@ -39,7 +40,6 @@ type transfer struct {
 	deferred []rdma.SendWR // RDMA Writes that wait for the response, to be posted with it
 	copies   []*small      // the bytes of the first of them, nil if they were not copied
 	direct   bool          // one of them uses memory of the task until it is complete
-	alone    bool          // see admitLargeLoan
 }
 
 // piece is received data that was not taken.
@@ -319,12 +319,11 @@ func (c *Conn) PutData(ctx context.Context, t *iscsi.Task, from [][]byte, off in
 		c.deferSmall(tr, from, remote, t.Held)
 		return nil
 	}
-	deferred := t.Held && c.deferHeld(tr, &in, n, remote)
-	if c.t.adapter && t.InLength() > maxLoan {
-		c.admitLargeLoan(ctx, tr)
-	}
-	if deferred {
+	if t.Held && c.deferHeld(tr, &in, n, remote) {
 		return nil
+	}
+	if n > largeRead {
+		scsi.WillWait(ctx)
 	}
 	for left := n; left > 0; {
 		var done int64

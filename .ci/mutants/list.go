@@ -291,9 +291,9 @@ var mutants = []mutant{
 	},
 	{
 		name: "an abort releases the memory of a read that is being sent",
-		file: "iser/iscsi/task.go",
-		from: "\tcase taskResponding:\n\t\treturn false",
-		to:   "\tcase taskResponding:\n\t\tif loan := t.TakeLoan(); loan != nil {\n\t\t\tloan.Release()\n\t\t}\n\t\treturn false",
+		file: "iser/transfer.go",
+		from: "done = c.writeFrom(tr, &in, left, remote)",
+		to:   "sent := make(chan int64, 1)\n\t\t\tgo func() { sent <- c.writeFrom(tr, &in, left, remote) }()\n\t\t\tselect {\n\t\t\tcase done = <-sent:\n\t\t\tcase <-ctx.Done():\n\t\t\t\treturn iscsi.ErrAborted\n\t\t\t}",
 		test: datamover("TestLoanOutlastsTheAdapter$/abort"),
 	},
 
