@@ -91,16 +91,21 @@ func TestLinuxVerbs(t *testing.T) {
 }
 
 // TestLinuxVerbsCluster has three nodes of the verbs build serve a host that "host connect" has set
-// up. Soft-RoCE does not leave the guest, so the nodes run in it too. In real time, one emulated
-// processor is too slow for their timeouts.
+// up, on soft-RoCE and soft-iWARP. Soft-RoCE does not leave the guest, so the nodes run in it too. In
+// real time, one emulated processor is too slow for their timeouts.
 func TestLinuxVerbsCluster(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	g := verbsGuestWith(t, lab.Options{CountedTime: true})
-	for _, step := range []string{"nodes", "connect", "forwarded", "killed_owner", "frozen_owner"} {
-		if !t.Run(step, func(t *testing.T) { t.Log(runVerbs(t, g, "rxe", verbsClusterSteps+"step_"+step)) }) {
-			return
-		}
+	for _, kind := range []string{"rxe", "siw"} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			g := verbsGuestWith(t, lab.Options{CountedTime: true})
+			for _, step := range []string{"nodes", "connect", "forwarded", "killed_owner", "frozen_owner"} {
+				if !t.Run(step, func(t *testing.T) { t.Log(runVerbs(t, g, kind, verbsClusterSteps+"step_"+step)) }) {
+					return
+				}
+			}
+		})
 	}
 }
 

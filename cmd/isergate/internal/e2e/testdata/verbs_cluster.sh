@@ -1,5 +1,5 @@
 # The steps of TestLinuxVerbsCluster. Follows verbs.sh. The nodes gw1 to gw3 and their host share one
-# guest and its RoCE device. The lease is the default, and the host has the timers of "host connect".
+# guest and its RDMA device. The lease is the default, and the host has the timers of "host connect".
 site=/tmp/site nodes='gw1 gw2 gw3' load_size=9m
 trap '[ $? = 0 ] || { tail -n 25 $site/gw?/log; timeout 60 multipath -ll; }' EXIT
 
@@ -32,7 +32,8 @@ whole() {
 }
 
 step_nodes() {
-	local node
+	local node options=
+	[ "$kind" = rxe ] || options=,transport=iser,provider=verbs # iWARP cannot share a port with TCP
 	soft_rdma "$kind"
 	mount --mkdir -t tmpfs -o size=4G tmpfs $site
 	for node in $nodes; do
@@ -42,7 +43,7 @@ step_nodes() {
 			name: $node
 			data_dir: $site/$node/data
 			bucket: {url: "file://$site/bucket"}
-			portals: ["$(address "$node"):3260"]
+			portals: ["$(address "$node"):3260$options"]
 			metrics: {listen: "$(address "$node"):9326"}
 			cluster: {listen: "$(address "$node"):3262"}
 			memory: 512MiB
@@ -91,13 +92,24 @@ step_forwarded() {
 	ping_timeouts
 }
 
-# fail_over FAULT REMEDY: both are run on the owner, the first under load. The load must end without
-# the owner, and its return must not change the data.
+# hot_range PATTERN OPTION...: runs fio on a range beyond that of under_load.
+hot_range() { verified "$(map)" --name=hot --offset=12m --size=256k --bs=4k --iodepth=8 --verify=pattern --verify_pattern="\"$1\"%o" "${@:2}"; }
+memory_hits() { metric 'isergate_readcache_hits_total{tier="memory"}'; }
+reads_from_memory() { hot_range "$1" --rw=randread && [ "$(memory_hits)" -gt "$2" ]; }
+
+# fail_over FAULT REMEDY: both are run on the owner, the first while the host writes, and reads other data
+# from the owner's memory. The load must end without the owner, and its return must not change the data.
 fail_over() {
-	local old new written
+	local old new written reads pattern=$SRANDOM
 	old=$(owner)
-	rm -f /run/fio.*
+	hot_range $pattern
+	until_true 60 on "$old" reads_from_memory $pattern "$(on "$old" memory_hits)"
+	rm -f /run/fio.* /run/loaded
+	until [ -e /run/loaded ]; do hot_range $pattern --rw=randread --rate_iops=100 >/dev/null || exit; done &
+	reads=$!
 	under_load "$(map)" 0 on "$old" "$1"
+	touch /run/loaded
+	wait $reads
 	new=$(owner "$(others "$old" | sed 1q)")
 	[ "$new" != "$old" ]
 	echo "$new took over from $old; write$(grep -h -A3 '^ *write:' /run/fio.* | grep -o ' lat (.*max=[^,]*')"
