@@ -2,6 +2,7 @@ package pool
 
 import (
 	"context"
+	"math/bits"
 	"sync"
 	"sync/atomic"
 
@@ -9,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/cache/extent"
 	"github.com/isergate/isergate/cache/internal/aio"
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // A hit in the page cache is the cheapest read, and a miss there the most expensive. A direct read lies
@@ -24,11 +26,15 @@ const (
 	maxDirect = 8
 )
 
-// pressure tells whether the page cache loses blocks that hosts read again. It rises with each watched block
-// that was lost, and falls by one with each read. Races only lose counts.
-type pressure struct{ level atomic.Int32 }
+// pressure tells whether the page cache loses the blocks that hosts have read. It rises with each watched
+// block that was lost, and falls by one with each read. Races only lose counts.
+type pressure struct{ level, misses atomic.Int32 }
 
-const pressurePerLoss, highPressure, maxPressure = 256, 16 * 256, 64 * 256
+const (
+	pressurePerLoss, highPressure, maxPressure = 256, 16 * 256, 64 * 256
+	// Hosts may never read a lost block again, so one of so many misses also tests an earlier block.
+	probeEvery, pressurePerProbe = 128, 8 * pressurePerLoss
+)
 
 func (p *pressure) add(n int32) {
 	if level := p.level.Load(); level > 0 || n > 0 {
@@ -54,7 +60,7 @@ func (r *route) isDirect(first, end uint32) bool {
 // learn scores a read through the page cache, in a segment of so many blocks. It reports whether a direct
 // period is due. Without pressure the first miss of a block is free, so data that fits is loaded at full speed.
 func (r *route) learn(first, end uint32, missed bool, blocks int64, p *pressure) bool {
-	stride := uint32((blocks + watchedBlocks - 1) / watchedBlocks)
+	stride := strideOf(blocks)
 	watched := (first + stride - 1) / stride
 	if watched*stride >= end || watched >= watchedBlocks || r.now.Load() <= r.directUntil.Load() {
 		return false
@@ -75,6 +81,35 @@ func (r *route) learn(first, end uint32, missed bool, blocks int64, p *pressure)
 		r.score.Add(1)
 	}
 	return missed && (known || p.level.Load() >= highPressure) && r.score.Add(-1) <= minScore
+}
+
+func strideOf(blocks int64) uint32 { return uint32((blocks + watchedBlocks - 1) / watchedBlocks) }
+
+// earlier returns a watched block that the page cache has had, searching from an arbitrary place on.
+func (r *route) earlier(from uint32, blocks int64) (block uint32, ok bool) {
+	loaded := r.loaded.Load()
+	for i := 0; loaded != nil && i < len(loaded); i++ {
+		at := (from + uint32(i)) % uint32(len(loaded))
+		if word := loaded[at].Load(); word != 0 {
+			return (at*32 + uint32(bits.TrailingZeros32(word))) * strideOf(blocks), true
+		}
+	}
+	return 0, false
+}
+
+// probe reads an earlier block of a segment again, and raises the pressure if that has to wait.
+func (ix *Index) probe(ctx context.Context, r *reading, s *segment, from uint32) {
+	block, ok := s.route.earlier(from, ix.opt.SegmentBytes/blockBytes)
+	if !ok {
+		return
+	}
+	r.waits = waitWatcher{Context: ctx}
+	if len(r.window) == 0 {
+		r.window = vfs.AlignedBytes(blockBytes)
+	}
+	if ix.readBlocks(&r.waits, s.id, block, r.window[:blockBytes], false) == nil && r.waits.waited {
+		ix.pressure.add(pressurePerProbe)
+	}
 }
 
 // goDirect begins a direct period. It lasts twice as long as the last one if that has ended recently.
@@ -107,8 +142,11 @@ func (ix *Index) readForHost(ctx context.Context, id uuid.UUID, r *reading) {
 	}
 	r.waits = waitWatcher{Context: ctx}
 	ix.readWants(&r.waits, id, r, false)
-	blocks := ix.opt.SegmentBytes / blockBytes
-	if whole && s.route.learn(first, end, r.waits.waited, blocks, &ix.pressure) && ix.batches.open(ix) {
+	blocks, missed := ix.opt.SegmentBytes/blockBytes, r.waits.waited
+	if whole && missed && ix.pressure.misses.Add(1)%probeEvery == 0 && ix.pressure.level.Load() < highPressure {
+		ix.probe(ctx, r, s, first)
+	}
+	if whole && s.route.learn(first, end, missed, blocks, &ix.pressure) && ix.batches.open(ix) {
 		s.route.goDirect(blocks)
 	} else if s != nil {
 		ix.loadIfPaid(s)

@@ -104,9 +104,19 @@ func TestDataThatExceedsThePageCacheIsReadDirectly(t *testing.T) {
 	if r.direct > routedSegments {
 		t.Errorf("%d reads of a scan were direct", r.direct)
 	}
-	r.read(2, maxDirect+8) // the load changes
+	r.read(2, maxPressure/(2*routedBlocks)+maxDirect+8) // the load changes; the pressure falls, a period ends, and the data loads
 	if hit, direct := r.read(2, 1); hit < 0.95 || direct != 0 {
 		t.Errorf("of data that fits, %.2f of the reads hit and %.2f are direct", hit, direct)
+	}
+}
+
+func TestDataThatIsReadOnceIsReadDirectly(t *testing.T) {
+	r := newRouteRig(t, 2, new(aio.Queue))
+	for _, n := range r.rng.Perm(routedSegments * routedBlocks) {
+		hits(t, r.ix, 7, blockAt(uint64(n)))
+	}
+	if r.direct < routedSegments*routedBlocks/3 {
+		t.Errorf("%d of %d reads were direct", r.direct, r.reads)
 	}
 }
 
