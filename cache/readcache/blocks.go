@@ -52,7 +52,7 @@ type blockIndex struct {
 
 func (x *blockIndex) init(frames int) {
 	n := frames * cellsPerFrame
-	x.cells, x.buckets, x.maxFrames = make([]blockCell, n+1), make([]atomic.Uint32, n), frames-frames/8
+	x.cells, x.buckets, x.maxFrames = make([]blockCell, n+1), make([]atomic.Uint32, 2*n), frames-frames/8
 	x.history.init(n)
 }
 
@@ -64,8 +64,11 @@ func (x *blockIndex) newSpace() uint64 {
 
 func (v *DiskVolume) blockKey(sector uint64) uint64 { return v.space.Load() | sector/blockSectors }
 
+// bucket keeps the buckets of a line's blocks in one line of the CPU's cache.
 func (x *blockIndex) bucket(key uint64) *atomic.Uint32 {
-	return &x.buckets[mix(key)>>32*uint64(len(x.buckets))>>32]
+	hash := mix(key / cellsPerFrame)
+	group := hash >> 32 * uint64(len(x.buckets)/cellsPerFrame) >> 32
+	return &x.buckets[group*cellsPerFrame+(key+hash)%cellsPerFrame]
 }
 
 // find returns the cell that had key a moment ago, or 0.
