@@ -205,16 +205,21 @@ func summarize(windows []adapterWindow, block int) Sample {
 }
 
 // sampleIdle counts each second as an operation. It lasts long enough to include work that is due every few seconds.
+// It first waits as long again, because a node finishes counting the previous load's hits a second later.
 func (s *adapterSite) sampleIdle(ctx context.Context) (Sample, error) {
+	rest := func() {
+		select {
+		case <-time.After(2 * s.o.Time):
+		case <-ctx.Done():
+		}
+	}
+	rest()
 	before, err := s.usage(ctx)
 	if err != nil {
 		return Sample{}, err
 	}
 	began := time.Now()
-	select {
-	case <-time.After(2 * s.o.Time):
-	case <-ctx.Done():
-	}
+	rest()
 	after, err := s.usage(ctx)
 	seconds := time.Since(began).Seconds()
 	return Sample{CPUPerOp: micros(after.CPU-before.CPU) / seconds, SwitchesPerOp: float64(after.Switches-before.Switches) / seconds, Seconds: seconds}, err
