@@ -58,8 +58,9 @@ func (r *route) isDirect(first, end uint32) bool {
 }
 
 // learn scores a read through the page cache, in a segment of so many blocks. It reports whether a direct
-// period is due. Without pressure the first miss of a block is free, so data that fits is loaded at full speed.
-func (r *route) learn(first, end uint32, missed bool, blocks int64, p *pressure) bool {
+// period is due. The first miss of a block is free without pressure, so data that fits is loaded at full speed.
+// It is always free while the journal has the segment, because few segments are that new (see loadIfPaid).
+func (r *route) learn(first, end uint32, missed, journaled bool, blocks int64, p *pressure) bool {
 	stride := strideOf(blocks)
 	watched := (first + stride - 1) / stride
 	if watched*stride >= end || watched >= watchedBlocks || r.now.Load() <= r.directUntil.Load() {
@@ -80,7 +81,7 @@ func (r *route) learn(first, end uint32, missed bool, blocks int64, p *pressure)
 	if !missed && r.score.Load() < maxScore {
 		r.score.Add(1)
 	}
-	return missed && (known || p.level.Load() >= highPressure) && r.score.Add(-1) <= minScore
+	return missed && (known || !journaled && p.level.Load() >= highPressure) && r.score.Add(-1) <= minScore
 }
 
 func strideOf(blocks int64) uint32 { return uint32((blocks + watchedBlocks - 1) / watchedBlocks) }
@@ -129,6 +130,7 @@ func (r *route) goDirect(blocks int64) {
 func (ix *Index) readForHost(ctx context.Context, id uuid.UUID, r *reading) {
 	ix.mu.RLock()
 	s := ix.segments[r.wants[0].at.Loc.Ref]
+	journaled := s != nil && s.file == nil
 	ix.mu.RUnlock()
 	n, first, end := nextSpan(len(r.wants), func(i int) *extent.Extent { return &r.wants[i].at })
 	if rest := r.wants[n:]; len(rest) > 0 {
@@ -143,10 +145,10 @@ func (ix *Index) readForHost(ctx context.Context, id uuid.UUID, r *reading) {
 	r.waits = waitWatcher{Context: ctx}
 	ix.readWants(&r.waits, id, r, false)
 	blocks, missed := ix.opt.SegmentBytes/blockBytes, r.waits.waited
-	if whole && missed && ix.pressure.misses.Add(1)%probeEvery == 0 && ix.pressure.level.Load() < highPressure {
+	if whole && missed && !journaled && ix.pressure.misses.Add(1)%probeEvery == 0 && ix.pressure.level.Load() < highPressure {
 		ix.probe(ctx, r, s, first)
 	}
-	if whole && s.route.learn(first, end, missed, blocks, &ix.pressure) && ix.batches.open(ix) {
+	if whole && s.route.learn(first, end, missed, journaled, blocks, &ix.pressure) && ix.batches.open(ix) {
 		s.route.goDirect(blocks)
 	} else if s != nil {
 		ix.loadIfPaid(s)

@@ -63,6 +63,9 @@ func newRouteRig(t *testing.T, cached int, q *aio.Queue) *routeRig {
 	for n := range uint64(routedSegments * routedBlocks) {
 		ix.Add(testVolume, blockAt(n), 7)
 	}
+	for _, s := range ix.segments {
+		s.file = new(file) // routed like a segment that has left the journal
+	}
 	return &routeRig{j, t, ix, rand.New(rand.NewPCG(1, 1))}
 }
 
@@ -117,6 +120,21 @@ func TestDataThatIsReadOnceIsReadDirectly(t *testing.T) {
 	}
 	if r.direct < routedSegments*routedBlocks/3 {
 		t.Errorf("%d of %d reads were direct", r.direct, r.reads)
+	}
+}
+
+func TestFirstReadsOfNewDataIgnoreThePressure(t *testing.T) {
+	r := newRouteRig(t, 2, new(aio.Queue))
+	r.read(routedSegments-1, 2)
+	if level := r.ix.pressure.level.Load(); level < highPressure {
+		t.Fatalf("the pressure is only %d", level)
+	}
+	r.ix.segments[routedSegments].file, r.direct = nil, 0
+	for _, n := range r.rng.Perm(routedBlocks) {
+		hits(t, r.ix, 7, blockAt(uint64((routedSegments-1)*routedBlocks+n)))
+	}
+	if r.direct != 0 {
+		t.Errorf("%d first reads of a segment in the journal were direct", r.direct)
 	}
 }
 
