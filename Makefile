@@ -72,7 +72,7 @@ test-system: install
 	ISERGATE_REQUIRE_ALL=1 .ci/test $(SYSTEM_STEPS)
 
 docs:
-	go test -count=1 -vet=off ./cmd/isergate ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference
+	go test -count=1 -vet=off ./cmd/isergate/internal/commands ./gateway/api ./gateway/internal/settings -run TestReferenceIsCurrent -update-reference
 
 web := gateway/internal/dashboard/web
 

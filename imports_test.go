@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +23,7 @@ type pkg struct {
 
 // rule is one line of the layout: packages that match From (and not Except) import
 // nothing that matches Never. A pattern is a path that matches itself; with /... behind it
-// also all below. Paths within the module are written without its name.
+// also all below. A * stands for part of a name. Paths within the module are written without its name.
 type rule struct {
 	From, Except, Never []string
 	Why                 string
@@ -45,6 +46,9 @@ var (
 
 // testsite is the harness of the gateway's tests. Like a test file, it may import anything.
 const testsite = "gateway/internal/testsite"
+
+// commandLine holds the packages of the command line.
+const commandLine = "cmd/isergate/internal/"
 
 var rules = []rule{
 	{
@@ -218,6 +222,22 @@ var rules = []rule{
 		Why:   "the gateway is wired by gateway; what measures it is a client",
 	},
 	{
+		From:   []string{"cmd/isergate/..."},
+		Except: []string{commandLine + "commands"},
+		Never:  []string{commandLine + "*cmd"},
+		Why:    "only package commands imports a group; what groups share belongs in cmdshared or view",
+	},
+	{
+		From:  []string{commandLine + "cli", commandLine + "view"},
+		Never: []string{commandLine + "cmdshared"},
+		Why:   "imports point downwards",
+	},
+	{
+		From:  []string{commandLine + "view"},
+		Never: []string{commandLine + "cli", "github.com/spf13/...", "os/..."},
+		Why:   "view only formats",
+	},
+	{
 		From:  []string{"cmd/isergate-bench/..."},
 		Never: []string{"cache", "cluster/...", "gateway", "iser", "iser/iscsi", "iser/scsi/...", "iser/tcp/...", "iser/rdma/...", "iser/portal/..."},
 		Why:   "the benchmark measures processes, by what any client can use",
@@ -275,7 +295,7 @@ func TestOnlyFleetCreatesPeerClients(t *testing.T) {
 const binary = module + "/cmd/isergate"
 
 // testSupport is what none of the packages that make up the binary may import.
-var testSupport = []string{"testing", testsite, "cache/internal/parttest", "internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
+var testSupport = []string{"testing", testsite, commandLine + "clitest", "cache/internal/parttest", "internal/refsite", "internal/sitetest", "objectstore/buckettest/...", "objectstore/faulty/...", "objectstore/s3test/...", "iser/lab/...", "iser/internal/rdmatest"}
 
 // linked returns the packages of the module that end up in the binary.
 func linked(pkgs []pkg) []pkg {
@@ -313,14 +333,15 @@ func TestGatewayLinksNoGRPC(t *testing.T) {
 	}
 }
 
-// matches reports whether path is one of patterns.
-func matches(patterns []string, path string) bool {
+// matches reports whether name is one of patterns.
+func matches(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		base, tree := strings.CutSuffix(p, "/...")
 		if top, _, _ := strings.Cut(base, "/"); slices.Contains([]string{"cache", "cluster", "cmd", "gateway", "internal", "iser", "objectstore"}, top) {
 			base = module + "/" + base
 		}
-		return path == base || tree && strings.HasPrefix(path, base+"/")
+		same, _ := path.Match(base, name) // the patterns are valid
+		return same || tree && strings.HasPrefix(name, base+"/")
 	})
 }
 
@@ -353,8 +374,8 @@ func violations(pkgs []pkg) []string {
 	return out
 }
 
-// TestImportRules holds the module to the layout. Test files are free.
-func TestImportRules(t *testing.T) {
+// listPackages returns all packages of the module.
+func listPackages(t *testing.T) []pkg {
 	cmd := exec.Command("go", "list", "-e", "-json=ImportPath,Imports", "./...")
 	out, err := cmd.Output()
 	if err != nil {
@@ -377,7 +398,12 @@ func TestImportRules(t *testing.T) {
 	if len(pkgs) < 5 {
 		t.Fatalf("go list found %d packages", len(pkgs))
 	}
-	for _, v := range violations(pkgs) {
+	return pkgs
+}
+
+// TestImportRules holds the module to the layout. Test files are free.
+func TestImportRules(t *testing.T) {
+	for _, v := range violations(listPackages(t)) {
 		t.Error(v)
 	}
 }
@@ -460,6 +486,13 @@ func TestImportRulesCatch(t *testing.T) {
 		{"cmd/isergate", "testing", true},
 		{"cmd/isergate", "iser/iscsi", true},
 		{"cmd/isergate", "iser/initiator/bench", false},
+		{"cmd/isergate", commandLine + "clitest", true},
+		{commandLine + "volumecmd", commandLine + "hostcmd", true},
+		{commandLine + "cmdshared", commandLine + "hostcmd", true},
+		{commandLine + "commands", commandLine + "hostcmd", false},
+		{commandLine + "volumecmd", commandLine + "cmdshared", false},
+		{commandLine + "cli", commandLine + "cmdshared", true},
+		{commandLine + "view", commandLine + "cli", true},
 		{"cmd/isergate-bench", "cache", true},
 		{"cmd/isergate-bench", "gateway", true},
 		{"cmd/isergate-bench", "gateway/api", false},

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"encoding"
 	"fmt"
 	"io"
 	"io/fs"
@@ -10,7 +8,6 @@ import (
 	"path/filepath"
 	"reflect"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -18,10 +15,10 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/baseline"
-	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/cmd/isergate/internal/clitest"
+	"github.com/isergate/isergate/cmd/isergate/internal/commands"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
-	"github.com/isergate/isergate/gateway/doctor"
 )
 
 func TestCompatCommands(t *testing.T) {
@@ -43,68 +40,12 @@ func TestCompatCommands(t *testing.T) {
 			walk(sub)
 		}
 	}
-	walk((&cli{stdout: io.Discard, stderr: io.Discard}).command())
+	walk(commands.Tree("", io.Discard, io.Discard))
 	baseline.Check(t, "commands.txt", lines)
 }
 
-// encodedFields lists the leaves of a type under the names that a struct tag gives them. A question
-// mark follows a field that may be omitted. Outer lists the enclosing structs, to stop recursion.
-func encodedFields(path string, t reflect.Type, tag string, outer ...reflect.Type) (lines []string) {
-	switch {
-	case slices.Contains(outer, t):
-		return []string{path + " " + t.Name()}
-	case t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
-		return []string{path + " string"}
-	case t.Kind() == reflect.Pointer:
-		return encodedFields(path, t.Elem(), tag, outer...)
-	case t.Kind() == reflect.Slice || t.Kind() == reflect.Map:
-		return encodedFields(path+"[]", t.Elem(), tag, outer...)
-	case t.Kind() != reflect.Struct:
-		return []string{path + " " + t.Kind().String()}
-	}
-	outer = append(outer, t)
-	for f := range t.Fields() {
-		name, options, _ := strings.Cut(f.Tag.Get(tag), ",")
-		switch {
-		case f.Anonymous && name == "":
-			lines = append(lines, encodedFields(path, f.Type, tag, outer...)...)
-		case tag == "yaml" && name == "": // parsed from one scalar, like a portal
-			return []string{path + " string"}
-		case f.IsExported() && name != "-":
-			name = cmp.Or(name, f.Name)
-			if strings.Contains(options, "omit") {
-				name += "?"
-			}
-			lines = append(lines, encodedFields(path+"."+name, f.Type, tag, outer...)...)
-		}
-	}
-	return lines
-}
-
 func TestCompatConfigurationKeys(t *testing.T) {
-	baseline.Check(t, "configuration.txt", encodedFields("", reflect.TypeFor[config.Config](), "yaml"))
-}
-
-// The requests and replies of the API, and the output of commands that work without it.
-func TestCompatJSONFields(t *testing.T) {
-	types := []reflect.Type{
-		reflect.TypeFor[api.Error](), reflect.TypeFor[api.BucketVolume](), reflect.TypeFor[benchResult](),
-		reflect.TypeFor[gateway.Remains](), reflect.TypeFor[gateway.Recovery](), reflect.TypeFor[gateway.PersistencePage](),
-		reflect.TypeFor[gateway.CopyResult](), reflect.TypeFor[doctor.Finding](), reflect.TypeFor[gateway.PurgeResult](),
-	}
-	for m := range reflect.TypeFor[*api.Client]().Methods() {
-		types = slices.AppendSeq(slices.AppendSeq(types, m.Type.Ins()), m.Type.Outs())
-	}
-	var lines []string
-	for _, typ := range types {
-		if typ.Kind() == reflect.Slice {
-			typ = typ.Elem()
-		}
-		if typ.Kind() == reflect.Struct {
-			lines = append(lines, encodedFields(typ.Name(), typ, "json")...)
-		}
-	}
-	baseline.Check(t, "json.txt", lines)
+	baseline.Check(t, "configuration.txt", clitest.EncodedFields("", reflect.TypeFor[config.Config](), "yaml"))
 }
 
 // The role that each route needs, and its action in the audit log.

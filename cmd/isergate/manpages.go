@@ -11,13 +11,15 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/cobra/doc"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/commands"
 )
 
 // With the manpages tag the program writes its man pages and shell completions into the directory
 // given as its argument, for deploy/dist. The tag keeps the generator out of the released binary.
 func init() {
 	_ = os.Unsetenv("ISERGATE_API") // it would appear as the default of --api
-	dir, root := os.Args[1], new(cli).command()
+	dir, root := os.Args[1], commands.Tree(programVersion(), os.Stdout, os.Stderr)
 	root.DisableAutoGenTag = true
 	fenceTables(root)
 	header := &doc.GenManHeader{Section: "1", Source: "isergate " + programVersion(), Manual: "isergate manual"}
@@ -30,7 +32,7 @@ func init() {
 	); err != nil {
 		log.Fatal(err)
 	}
-	os.Exit(exitOK)
+	os.Exit(0)
 }
 
 var indentedLines = regexp.MustCompile(`(?m)(^ +.*\n)+`)

@@ -1,17 +1,10 @@
 package main
 
 import (
-	"context"
 	_ "embed"
 	"fmt"
-	"io"
-	"runtime"
 	"runtime/debug"
 	"strings"
-
-	"github.com/spf13/cobra"
-
-	"github.com/isergate/isergate/iser/verbs"
 )
 
 // nextRelease is the number of the release that this source is, or leads to.
@@ -48,22 +41,4 @@ func buildVersion(release string, info *debug.BuildInfo) string {
 		}
 	}
 	return release + "-dev" + commit + dirty
-}
-
-func (c *cli) version() *cobra.Command {
-	return &cobra.Command{
-		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
-		RunE: c.does(func(context.Context, []string) error {
-			v := struct {
-				Version string `json:"version"`
-				Go      string `json:"go"`
-				Verbs   bool   `json:"verbs,omitempty"`
-			}{programVersion(), runtime.Version(), verbs.Built}
-			build := v.Go
-			if v.Verbs {
-				build += ", verbs"
-			}
-			return c.print(v, func(w io.Writer) { fmt.Fprintf(w, "isergate %s (%s)\n", v.Version, build) })
-		}),
-	}
 }

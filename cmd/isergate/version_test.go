@@ -5,6 +5,8 @@ import (
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/commands"
 )
 
 func TestVersionOfABuild(t *testing.T) {
@@ -19,7 +21,10 @@ func TestVersionOfABuild(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
-	offlineShell(t).ok("version", "isergate "+strings.TrimSpace(nextRelease))
+	var out strings.Builder
+	if commands.Run(programVersion(), []string{"version"}, &out, &out); !strings.HasPrefix(out.String(), "isergate "+strings.TrimSpace(nextRelease)) {
+		t.Errorf("isergate version prints %q", &out)
+	}
 }
 
 func TestChangelogIsByRelease(t *testing.T) {

@@ -1,0 +1,39 @@
+package hostcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/isergate/isergate/cmd/isergate/internal/cli"
+	"github.com/isergate/isergate/cmd/isergate/internal/view"
+	"github.com/isergate/isergate/gateway/api"
+)
+
+func hostSetCommand(c *cli.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "set HOST --transport TRANSPORT", Short: "State whether a host is meant to use iSER or TCP", Args: cobra.ExactArgs(1),
+		Long: `State the transport that a host is meant to use. A path on the other one then opens a problem. The host's
+sessions stay as they are until you run the script of "isergate host connect" there.`,
+	}
+	transport := cmd.Flags().String("transport", "", "`TRANSPORT` of the host: iser, tcp, or "+api.NoTransport+" to state none")
+	_ = cmd.MarkFlagRequired("transport") // the flag exists
+	cmd.RunE = c.Asks(func(ctx context.Context, node *api.Client, args []string) error {
+		h, err := node.ChangeHost(ctx, args[0], api.ChangeHost{Transport: *transport})
+		if err != nil {
+			return err
+		}
+		return c.Print(h, func(w io.Writer) {
+			name := view.Printable(view.HostOf(h.Name, h.Initiator))
+			if h.Transport == "" {
+				fmt.Fprintf(w, "Host %s has no stated transport.\n", name)
+				return
+			}
+			fmt.Fprintf(w, "Host %s is meant to use %s.\n", name, api.TransportName(h.Transport))
+			printTransportStep(w, h)
+		})
+	})
+	return cmd
+}
