@@ -199,7 +199,7 @@ func (h destageHost) LoadRollback(ctx context.Context, rollback uint64) bool {
 func (h destageHost) RenewEpoch() {
 	if !h.v.replicated {
 		h.v.endEpoch()
-	} else if r, ok := h.v.rep.(interface{ Renew() }); ok {
+	} else if r, ok := h.v.rep.(Renewer); ok {
 		r.Renew()
 	}
 }

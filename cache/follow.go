@@ -54,9 +54,9 @@ func (f *following) behind(followed LSN) bool {
 	return f.stored > followed
 }
 
-// headerSource is a Replicator that can ask the owner for the headers of its uploads. It returns
+// HeaderSource is a Replicator that can ask the owner for the headers of its uploads. It returns
 // none if the owner does not have them, or does not answer.
-type headerSource interface {
+type HeaderSource interface {
 	Headers(ctx context.Context, from volumelog.Position) [][]byte
 }
 
@@ -73,7 +73,7 @@ const bucketCheckEvery = 10 * time.Minute
 // fromOwner brings the home map towards lsn without requests to the bucket. It reports false if the
 // caller must read the bucket instead.
 func (f *following) fromOwner(ctx context.Context, v *Volume, lsn LSN) bool {
-	source, ok := v.replicator().(headerSource)
+	source, ok := v.replicator().(HeaderSource)
 	at := v.home.At()
 	if !ok || time.Since(f.readBucket) > bucketCheckEvery || at.Loading || v.destage.Failure().Err != nil {
 		return false

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
@@ -82,8 +83,8 @@ func (v *Volume) passed(lsn LSN) {
 	v.mu.Unlock()
 	v.assertClean(lsn)
 	v.budget.release(charge)
-	v.object.advance(lsn, time.Now())                        // last, so that a waiter finds nothing dirty
-	if rep, ok := v.replicator().(interface{ Wake() }); ok { // it tells the other replicas
+	v.object.advance(lsn, time.Now())          // last, so that a waiter finds nothing dirty
+	if rep, ok := v.replicator().(Waker); ok { // it tells the other replicas
 		rep.Wake()
 	}
 	v.contractReached()
@@ -123,8 +124,13 @@ func (e *Engine) checkMapSpace(extents uint64) error {
 	return e.checkStoreSpace(int64(min(extents, 1<<40)) * mapEntryBytes)
 }
 
+// spaceChecker is a homemap.Store that knows the free space of its disk.
+type spaceChecker interface{ CheckSpace(bytes int64) error }
+
+var _ spaceChecker = (*homemap.Badger)(nil)
+
 func (e *Engine) checkStoreSpace(bytes int64) error {
-	if s, ok := e.store.(interface{ CheckSpace(bytes int64) error }); ok {
+	if s, ok := e.store.(spaceChecker); ok {
 		return s.CheckSpace(bytes)
 	}
 	return nil

@@ -114,7 +114,7 @@ func (s *space) checkFiles() {
 		if v.serving() == nil {
 			v.destage.Urge(uint64(v.local.get().LSN))
 		}
-		if rep, ok := v.replicator().(interface{ Wake() }); ok { // see Replica.JournalDeleted
+		if rep, ok := v.replicator().(Waker); ok { // see Replica.JournalDeleted
 			rep.Wake()
 		}
 	}

@@ -201,7 +201,7 @@ func evict(v *Volume) {
 	if o := v.down.Load(); why == "" || o == nil || o.State != work.Standby {
 		return
 	}
-	if rep, ok := v.replicator().(interface{ Dispensable() bool }); ok && rep.Dispensable() {
+	if rep, ok := v.replicator().(Evictable); ok && rep.Dispensable() {
 		v.stop(StateFailed, fmt.Errorf("%w to free the journal for other volumes: it %s", errEvicted, why))
 	}
 }

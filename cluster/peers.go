@@ -185,11 +185,13 @@ func (m *Member) reportUnreachable(peers string) {
 	}
 }
 
+type joinedError interface{ Unwrap() []error }
+
 // rootCause returns the innermost error; of joined errors it follows the last.
 func rootCause(err error) error {
 	for {
 		inner := errors.Unwrap(err)
-		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		if joined, ok := err.(joinedError); ok {
 			all := joined.Unwrap()
 			inner = all[len(all)-1]
 		}

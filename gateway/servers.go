@@ -65,6 +65,8 @@ func (s *servers) Authenticate(r *http.Request) (api.Principal, bool) {
 	return s.principal(api.BearerToken(r))
 }
 
+var _ api.RefusalExplainer = (*servers)(nil)
+
 // ExplainRefusal tells the holder of an expired token so.
 func (s *servers) ExplainRefusal(r *http.Request) error {
 	return admin.Expired(s.service, api.BearerToken(r))

@@ -45,7 +45,7 @@ type Locker interface {
 func LockerOf(b Bucket) (Locker, bool) {
 	if l, ok := b.(Locker); ok {
 		return l, true
-	} else if wrapper, ok := b.(interface{ Unwrap() Bucket }); ok {
+	} else if wrapper, ok := b.(Wrapper); ok {
 		return LockerOf(wrapper.Unwrap())
 	}
 	return nil, false

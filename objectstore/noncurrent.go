@@ -17,7 +17,7 @@ type NoncurrentLister interface {
 func ListNoncurrent(ctx context.Context, b Bucket, visit func(noncurrent []Info, entries int)) error {
 	if l, ok := b.(NoncurrentLister); ok {
 		return l.ListNoncurrent(ctx, visit)
-	} else if wrapper, ok := b.(interface{ Unwrap() Bucket }); ok {
+	} else if wrapper, ok := b.(Wrapper); ok {
 		return ListNoncurrent(ctx, wrapper.Unwrap(), visit)
 	}
 	return fail(OpList, "", ErrUnsupported, errors.New("the bucket has no versions"))

@@ -114,9 +114,18 @@ func Open(ctx context.Context, url string, o Options) (Bucket, error) {
 	return openS3(ctx, loc, o)
 }
 
+// Wrapper is a Bucket around another one. Locks, versions and an S3 bucket's settings are found through it.
+type Wrapper interface{ Unwrap() Bucket }
+
+var (
+	_ Locker           = (*s3Bucket)(nil)
+	_ NoncurrentLister = (*s3Bucket)(nil)
+	_ PageLister       = (*s3Bucket)(nil)
+)
+
 // asS3 returns the S3 bucket that b is, or that its Unwrap method leads to.
 func asS3(b Bucket) (*s3Bucket, bool) {
-	if wrapper, ok := b.(interface{ Unwrap() Bucket }); ok {
+	if wrapper, ok := b.(Wrapper); ok {
 		return asS3(wrapper.Unwrap())
 	}
 	s, ok := b.(*s3Bucket)

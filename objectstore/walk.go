@@ -44,13 +44,15 @@ func Walk(ctx context.Context, b Bucket, prefix string, o RetryOptions, visit fu
 	return fail(OpList, prefix, ErrUnsupported, errors.New("the store's listing does not advance"))
 }
 
+// PageLister is a Bucket that continues a listing from the store's own token.
+type PageLister interface {
+	ListPage(ctx context.Context, prefix, token string) (page []Info, next string, err error)
+}
+
 // ListPage is one request of Walk. token is empty for the first page, and next is empty after the last.
-// It falls back on List unless b has a method ListPage, so a wrapper must pass that on.
+// It falls back on List unless b is a PageLister, so a wrapper must pass that on.
 func ListPage(ctx context.Context, b Bucket, prefix, token string) (page []Info, next string, err error) {
-	type lister interface {
-		ListPage(ctx context.Context, prefix, token string) ([]Info, string, error)
-	}
-	if l, ok := b.(lister); ok {
+	if l, ok := b.(PageLister); ok {
 		return l.ListPage(ctx, prefix, token)
 	}
 	page, err = b.List(ctx, prefix, token, MaxListPage)

@@ -78,9 +78,9 @@ func (d *divertingFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.Fil
 func (f divertedFile) Control(do func(fd int) error) error {
 	f.fs.onThread.Add(1)
 	if device := f.fs.device.Load(); device != nil {
-		return (*device).(systemFile).Control(do)
+		return (*device).(vfs.SystemFile).Control(do)
 	}
-	return f.File.(systemFile).Control(do)
+	return f.File.(vfs.SystemFile).Control(do)
 }
 
 func (f divertedFile) SyncData() error {

@@ -6,6 +6,13 @@ import (
 	"os"
 )
 
+// SystemFile is a File of the operating system, without a wrapper.
+type SystemFile interface {
+	Control(do func(fd int) error) error
+}
+
+var _ SystemFile = (*osFile)(nil)
+
 // Control calls do with the file's descriptor, which stays open until do returns. It turns an
 // *os.SyscallError into the error that the file's own methods would return. Control is no part of
 // File, so a wrapper that injects faults cannot be bypassed.

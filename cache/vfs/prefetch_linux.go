@@ -2,10 +2,14 @@ package vfs
 
 import "golang.org/x/sys/unix"
 
+type prefetcher interface{ Prefetch(off, n int64) bool }
+
+var _ prefetcher = (*osFile)(nil)
+
 // Prefetch starts to read n bytes at off into the page cache, and reports whether it could. It does
 // nothing for a file that has no Prefetch method.
 func Prefetch(f File, off, n int64) bool {
-	p, ok := f.(interface{ Prefetch(off, n int64) bool })
+	p, ok := f.(prefetcher)
 	return ok && p.Prefetch(off, n)
 }
 

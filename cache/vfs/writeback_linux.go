@@ -6,11 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+type backWriter interface{ WriteBack(off, n int64) error }
+
+var _ backWriter = (*osFile)(nil)
+
 // WriteBack sends the modified pages among n bytes at off to the device, and waits for them. It
 // makes nothing durable. It may be called concurrently with writes, and does nothing for a file that
 // has no WriteBack method.
 func WriteBack(f File, off, n int64) error {
-	if w, ok := f.(interface{ WriteBack(off, n int64) error }); ok {
+	if w, ok := f.(backWriter); ok {
 		return w.WriteBack(off, n)
 	}
 	return nil

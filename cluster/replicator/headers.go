@@ -11,9 +11,17 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/link"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
+
+// headerKeeper is a replica that remembers the headers of its latest uploads.
+type headerKeeper interface {
+	Headers(from volumelog.Position, limit int) [][]byte
+}
+
+var _ headerKeeper = (*cache.Replica)(nil)
 
 // HeadersProtocol names the stream on which replicas ask owners for the headers of uploaded objects.
 // Without an answer a replica reads them from the bucket, so nodes need not speak it. Integers are
@@ -76,9 +84,7 @@ func (r *Replicator) serveHeaders(c net.Conn) {
 		}
 		var headers [][]byte
 		if v := r.volume(req.Volume); v != nil && v.enter() {
-			if source, ok := v.replica.(interface {
-				Headers(volumelog.Position, int) [][]byte
-			}); ok {
+			if source, ok := v.replica.(headerKeeper); ok {
 				headers = source.Headers(req.From, headersBatch)
 			}
 			v.leave()

@@ -17,6 +17,14 @@ import (
 	"github.com/isergate/isergate/cluster/replication"
 )
 
+var (
+	_ cache.BatchReplicator = (*Volume)(nil)
+	_ cache.Evictable       = (*Volume)(nil)
+	_ cache.HeaderSource    = (*Volume)(nil)
+	_ cache.Renewer         = (*Volume)(nil)
+	_ cache.Waker           = (*Volume)(nil)
+)
+
 // Volume is the part of this node in the replication of one volume: it runs the volume's replication.Node. It implements cache.Replicator, whose methods may be called concurrently.
 type Volume struct {
 	r       *Replicator

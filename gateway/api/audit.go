@@ -11,6 +11,11 @@ import (
 	"strings"
 )
 
+// LocalUserNamer is an audit log that can name the user at the other end of a unix socket.
+type LocalUserNamer interface {
+	LocalUser(ctx context.Context) string
+}
+
 // UnknownCaller is the principal of an audit entry whose request had no valid token.
 const UnknownCaller = "@unknown"
 
@@ -57,7 +62,7 @@ func (o *Options) entry(e *endpoint, c request, err error) AuditEntry {
 		Principal: c.principal.Name, Role: c.principal.Role, Action: e.ID, Path: e.auditPath(c.http), Outcome: "ok",
 		Remote: strings.TrimPrefix(c.http.RemoteAddr, "@"), // "@" is the address of a unix socket's client
 	}
-	if a, ok := o.Audit.(interface{ LocalUser(context.Context) string }); ok {
+	if a, ok := o.Audit.(LocalUserNamer); ok {
 		entry.User = a.LocalUser(c.http.Context())
 	}
 	if err != nil {

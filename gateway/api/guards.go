@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// guardWatcher is a Router that announces what tokens do under a deletion delay.
-type guardWatcher interface {
+// GuardWatcher is a Router that announces what tokens do under a deletion delay.
+type GuardWatcher interface {
 	// WatchGuards runs call, which performs the route with those arguments and that body. It may
 	// replace names in args by UUIDs first.
 	WatchGuards(ctx context.Context, route string, args []string, body any, call func() error) error
@@ -14,7 +14,7 @@ type guardWatcher interface {
 
 // dispatchWatched is dispatch at the node that has checked the token, and so knows its name.
 func (o *Options) dispatchWatched(e *endpoint, c request) (result any, err error) {
-	w, watches := o.Router.(guardWatcher)
+	w, watches := o.Router.(GuardWatcher)
 	if !watches || CallerOf(c.ctx).DeletionDelay == 0 {
 		return o.dispatch(e, c)
 	}

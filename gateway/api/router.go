@@ -74,8 +74,8 @@ func (o *Options) dispatch(e *endpoint, c request) (result any, err error) {
 	return result, err
 }
 
-// follower is a Router that follows a volume through a failover. The modes are those of fleet.Mode.
-type follower interface {
+// OwnerFollower is a Router that follows a volume through a failover. The modes are those of fleet.Mode.
+type OwnerFollower interface {
 	AtOwner(ctx context.Context, volume, mode string, call func(context.Context, Service) error) error
 }
 
@@ -95,7 +95,7 @@ func (e *endpoint) ownerMode(c request) string {
 const waitGrace = 2 * time.Second
 
 func (o *Options) invokeAtOwner(e *endpoint, c request) (result any, err error) {
-	f, follows := o.Router.(follower)
+	f, follows := o.Router.(OwnerFollower)
 	if !follows {
 		owner, release, err := o.Router.Owner(c.args[0])
 		if err != nil {

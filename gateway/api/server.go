@@ -22,6 +22,11 @@ import (
 	"github.com/isergate/isergate/internal/errtext"
 )
 
+// RefusalExplainer is an Authenticator that may have a better error for a request that it has refused.
+type RefusalExplainer interface {
+	ExplainRefusal(r *http.Request) error
+}
+
 // maxBody bounds a request, in bytes, and bodyTimeout the time in which it has to arrive.
 const (
 	maxBody     = 64 << 10
@@ -96,7 +101,7 @@ func (o *Options) authorize(r *http.Request, e *endpoint) (Principal, error) {
 		p.Name, ok = "@token-file", subtle.ConstantTimeCompare(got[:], want[:]) == 1
 	}
 	if !ok {
-		if a, ok := o.Auth.(interface{ ExplainRefusal(*http.Request) error }); ok {
+		if a, ok := o.Auth.(RefusalExplainer); ok {
 			if err := a.ExplainRefusal(r); err != nil {
 				return Principal{}, err
 			}

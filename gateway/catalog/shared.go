@@ -38,9 +38,18 @@ func (s shared) Close() error                                    { return s.stor
 
 func (s shared) Refresh() error { return s.store.refresh() }
 
+// Refresher is a Store that implements Refresh without a draft. A wrapper of a Store passes it on.
+type Refresher interface{ Refresh() error }
+
+var (
+	_ Refresher = shared{}
+	_ sharer    = (*Agreed)(nil)
+	_ sharer    = (*File)(nil)
+)
+
 // Refresh returns once the store's State has every change that was committed before the call.
 func Refresh(store Store) error {
-	if s, ok := store.(interface{ Refresh() error }); ok { // spares the draft
+	if s, ok := store.(Refresher); ok { // spares the draft
 		return s.Refresh()
 	}
 	unchanged := errors.New("unchanged")

@@ -82,6 +82,8 @@ func (f *File) Next(ctx context.Context, off int64) (Chunk, error) {
 	return c, nil
 }
 
+var _ io.Closer = (*File)(nil) // an import closes a Source that can be closed
+
 // Close closes the image and its backing files.
 func (f *File) Close() error { return f.opener.close() }
 

@@ -244,9 +244,14 @@ func (w *wire) beat(over <-chan struct{}) {
 	}
 }
 
+// layered is a connection above a socket.
+type layered interface{ NetConn() net.Conn }
+
+var _ layered = (*link.Conn)(nil)
+
 // cut ends the connection at once, without a word, for which the other end might let us wait.
 func (w *wire) cut() {
-	if t, ok := w.c.(interface{ NetConn() net.Conn }); ok {
+	if t, ok := w.c.(layered); ok {
 		t.NetConn().Close()
 	}
 	w.c.Close()

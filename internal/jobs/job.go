@@ -94,14 +94,19 @@ func Wait(err error) error {
 	return waiting{err}
 }
 
+type (
+	wrappedError interface{ Unwrap() error }
+	joinedError  interface{ Unwrap() []error }
+)
+
 // isWaiting reports whether err is marked by Wait. Of joined errors, each must be.
 func isWaiting(err error) bool {
 	switch e := err.(type) {
 	case waiting:
 		return true
-	case interface{ Unwrap() error }:
+	case wrappedError:
 		return isWaiting(e.Unwrap())
-	case interface{ Unwrap() []error }:
+	case joinedError:
 		for _, part := range e.Unwrap() {
 			if !isWaiting(part) {
 				return false

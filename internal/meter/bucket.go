@@ -75,7 +75,7 @@ func ForVolume(b objectstore.Bucket, volume uuid.UUID, note func(Counts)) object
 func Note(ctx context.Context, b objectstore.Bucket, key string, c Counts) {
 	if metered, ok := b.(*counted); ok {
 		metered.note(ctx, key, c)
-	} else if wrapper, ok := b.(interface{ Unwrap() objectstore.Bucket }); ok {
+	} else if wrapper, ok := b.(objectstore.Wrapper); ok {
 		Note(ctx, wrapper.Unwrap(), key, c)
 	}
 }
@@ -98,6 +98,11 @@ func (b *counted) tag(ctx context.Context) context.Context {
 	}
 	return context.WithValue(ctx, volumeKey{}, b.volume)
 }
+
+var (
+	_ objectstore.PageLister = (*counted)(nil)
+	_ objectstore.Wrapper    = (*counted)(nil)
+)
 
 // Unwrap lets package objectstore reach the store's settings and credentials.
 func (b *counted) Unwrap() objectstore.Bucket { return b.Bucket }

@@ -82,6 +82,8 @@ type initiating interface {
 	Initiate(nc net.Conn, surplus []byte) rdma.Dialer
 }
 
+var _ initiating = (*iwarp.Provider)(nil)
+
 // withDefaults returns a copy without zero values.
 func (i *ISER) withDefaults(depth int) (*ISER, error) {
 	c := *i

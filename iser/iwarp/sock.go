@@ -101,9 +101,13 @@ func (s *sock) write(b *flight, stall time.Duration) (int, error) {
 	return total, nil
 }
 
+type halfCloser interface{ CloseWrite() error }
+
+var _ halfCloser = (*net.TCPConn)(nil)
+
 // linger ends our half and waits, for a bounded time, until the peer ends its own: a reset could destroy what it has not read (IWARP-61).
 func (s *sock) linger() {
-	half, ok := s.nc.(interface{ CloseWrite() error })
+	half, ok := s.nc.(halfCloser)
 	if !ok || half.CloseWrite() != nil {
 		return
 	}

@@ -17,9 +17,15 @@ func testUnitReady(ctx context.Context, c *call) Result {
 	return Result{}
 }
 
+// ReadyMedium is a Medium that answers a host's path checks itself. Ready returns the error that
+// commands would get, and must not wait for storage.
+type ReadyMedium interface {
+	Ready(ctx context.Context) error
+}
+
 // mediumReady returns the error that the medium gives for its state.
 func (c *call) mediumReady(ctx context.Context) error {
-	if m, ok := c.medium().(interface{ Ready(context.Context) error }); ok {
+	if m, ok := c.medium().(ReadyMedium); ok {
 		return m.Ready(ctx)
 	}
 	_, _, err := c.medium().Mapped(ctx, 0, 1)

@@ -47,6 +47,8 @@ var load = sync.OnceValue(func() error {
 	return nil
 })
 
+var _ rdma.Adapter = (*device)(nil)
+
 // device implements Device. librdmacm owns its context.
 type device struct {
 	ctx     *C.struct_ibv_context

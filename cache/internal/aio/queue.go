@@ -64,7 +64,7 @@ func Open() (*Queue, error) {
 // blocking read, which also gives the error.
 func (q *Queue) ReadAt(ctx context.Context, f vfs.File, p []byte, off int64) error {
 	vfs.WillWait(ctx)
-	if file, ok := f.(interface{ Control(func(int) error) error }); ok && q != nil && len(p) > 0 {
+	if file, ok := f.(vfs.SystemFile); ok && q != nil && len(p) > 0 {
 		if s := q.take(); s != nil {
 			s.buf, s.offset = p, off
 			err := file.Control(s.run)

@@ -12,6 +12,11 @@ import (
 // router locates volumes for the route table of package api.
 type router struct{ a *Service }
 
+var (
+	_ api.GuardWatcher  = router{}
+	_ api.OwnerFollower = router{}
+)
+
 // Router returns the api.Router of a node.
 func Router(a *Service) api.Router { return router{a} }
 

@@ -7,8 +7,15 @@ import (
 )
 
 var (
-	_ api.LookupService = (*Service)(nil)
-	_ api.SiteService   = (*Service)(nil)
+	_ api.AccessService    = (*Service)(nil)
+	_ api.AuthorityService = (*Service)(nil)
+	_ api.ChangeService    = (*Service)(nil)
+	_ api.LookupService    = (*Service)(nil)
+	_ api.PieceService     = (*Service)(nil)
+	_ api.Refresher        = (*Service)(nil)
+	_ api.SilenceService   = (*Service)(nil)
+	_ api.SiteService      = (*Service)(nil)
+	_ api.Unmapper         = (*Service)(nil)
 )
 
 // Service embeds these interfaces instead of the parts, whose other methods must not become public.

@@ -9,7 +9,11 @@ import (
 	"strconv"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/isergate/isergate/gateway/api"
 )
+
+var _ api.LocalUserNamer = (*Log)(nil)
 
 // noLogin is the login UID of a process that no user's session has started.
 const noLogin = "4294967295"

@@ -34,6 +34,11 @@ func (b outlasting) of(ctx context.Context) objectstore.Bucket {
 	return b.Bucket
 }
 
+var (
+	_ objectstore.PageLister = outlasting{}
+	_ objectstore.Wrapper    = outlasting{}
+)
+
 // Unwrap lets package objectstore reach the store's settings and locks.
 func (b outlasting) Unwrap() objectstore.Bucket { return b.Bucket }
 

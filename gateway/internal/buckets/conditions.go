@@ -148,6 +148,8 @@ type guarded struct {
 	store      objectstore.Bucket // takes the proofs, whose refusals are no errors in the metrics
 }
 
+var _ objectstore.Wrapper = guarded{}
+
 // Unwrap lets package objectstore reach the store's settings and locks.
 func (g guarded) Unwrap() objectstore.Bucket { return g.Bucket }
 

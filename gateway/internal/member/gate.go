@@ -5,7 +5,10 @@ import (
 	"sync"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/replicator"
 )
+
+var _ replicator.LossWatcher = (*gate)(nil)
 
 // gate keeps a replica from serving in an epoch until this node has applied everything that was
 // committed before that epoch, above all the persistent reservations.

@@ -34,6 +34,8 @@ func (s store) Update(change func(*catalog.State) error) (catalog.State, error) 
 	return state, Explain(err)
 }
 
+var _ catalog.Refresher = store{}
+
 func (s store) Refresh() error {
 	if s.m.Expelled() {
 		return ErrExpelled

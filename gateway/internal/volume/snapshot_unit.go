@@ -185,6 +185,8 @@ func (u *snapshotUnit) Read(ctx context.Context, e scsi.Extent) (scsi.Borrowed, 
 	return b, nil
 }
 
+var _ scsi.ReadyMedium = (*snapshotUnit)(nil)
+
 // Ready is medium.Ready for a snapshot. It waits only while the snapshot is being opened.
 func (u *snapshotUnit) Ready(ctx context.Context) error {
 	r, err := u.open(ctx)
