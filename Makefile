@@ -6,7 +6,7 @@
 # make test-rest   the other default tests: scenarios, further seeds, slow tests and most end-to-end tests
 # make test-smoke  a short sample of test-system; .ci/run runs test, test-rest, lint and this
 # make test-system  as root, installs and tests the rest: the guest, Ceph, the browser, drivers, packages, upgrades and the race detector
-# make lint    formatting, go.mod, vet, staticcheck, the released Go API, and the tools in .ci
+# make lint    formatting, go.mod, vet, staticcheck, ShellCheck, the released Go API, and the tools in .ci
 # make docs    regenerates the lists of commands, routes and volume settings
 # make dashboard rebuilds the dashboard's bundle; needs Node.js
 # make test-long, test-lab, test-models, test-releases, test-soak  the tiers that test and test-system leave out
@@ -31,7 +31,7 @@ export CGO_ENABLED := 0
 # The tags let the verbs build share those packages too.
 export GOFLAGS := -trimpath -tags=netgo,osusergo $(GOFLAGS)
 
-.PHONY: build build-verbs check dashboard dist docs test lint unit race fuzz install bench bench-quick soak lab lab-test
+.PHONY: build build-verbs check dashboard dist docs test lint fuzz install bench bench-quick lab
 .PHONY: test-rest ci-rest test-smoke test-race-sites
 .PHONY: install-quick test-system test-long test-lab test-models test-releases test-soak test-race qualify
 
@@ -92,12 +92,6 @@ install:
 lint:
 	.ci/test $(LINT_STEPS)
 
-unit:
-	ISERGATE_REQUIRE_ALL=1 .ci/test compile unit main disk site $(REST_STEPS) system guest
-
-race:
-	.ci/test race race-e2e
-
 # The guest's 10.0.2.2:3260 is this machine's 127.0.0.1:3260, where the gateway listens.
 lab: build
 	@dir=$$(mktemp -d)
@@ -126,9 +120,6 @@ test-race-sites: install
 
 qualify: install
 	go run ./.ci/qualify $(PARTS)
-
-lab-test: test-lab
-soak: test-soak
 
 fuzz:
 	.ci/fuzz

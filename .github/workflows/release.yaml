@@ -17,6 +17,11 @@ defaults:
     shell: bash
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yaml
+    permissions:
+      contents: read
+
   # Runs third-party build tools, so it has no write access.
   build:
     runs-on: ubuntu-24.04
@@ -47,7 +52,7 @@ jobs:
           retention-days: 7
 
   publish:
-    needs: build
+    needs: [test, build]
     runs-on: ubuntu-24.04 # has gh, jq and skopeo
     timeout-minutes: 20
     permissions:

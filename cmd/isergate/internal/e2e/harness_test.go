@@ -49,7 +49,7 @@ func testMain(m *testing.M) int {
 		return 1
 	}
 	binary = filepath.Join(dir, "isergate")
-	if err := installBinary(binary, raceEnabled); err != nil {
+	if err := installBinary(binary, testtier.Race); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
@@ -113,7 +113,7 @@ func checkLog(t testing.TB, log string) {
 // stageBinary puts a statically linked isergate into dir, for the guest to run.
 func stageBinary(t *testing.T, dir string) {
 	t.Helper()
-	if !raceEnabled {
+	if !testtier.Race {
 		must(t, "cp", binary, dir)
 	} else if err := installBinary(filepath.Join(dir, "isergate"), false); err != nil {
 		t.Fatal(err)

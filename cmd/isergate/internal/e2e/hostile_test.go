@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/initiator"
 )
 
@@ -227,7 +228,7 @@ func TestHostileConnections(t *testing.T) {
 		_ = s.Close()
 	}
 	most := int64(64 << 20)
-	if raceEnabled {
+	if testtier.Race {
 		most *= 8
 	}
 	during := residentBytes(t, g.cmd.Process.Pid)

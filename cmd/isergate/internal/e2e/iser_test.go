@@ -366,7 +366,7 @@ func TestManyMPARequests(t *testing.T) {
 	t.Logf("%d requests: memory %d KiB before, %d at most, %d after; %s established", count, before>>10, most>>10, after>>10,
 		g.metric(`isergate_iser_connections_total{login="message",result="established"}`))
 	bound := int64(128 << 20) // 200 at a time, some 120 KiB each, and what the collector has not seen yet
-	if raceEnabled {
+	if testtier.Race {
 		bound *= 8
 	}
 	if most-before > bound {
