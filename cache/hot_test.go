@@ -220,6 +220,26 @@ func TestHitsInMemoryCountForTheDisk(t *testing.T) {
 	})
 }
 
+func TestHitsInMemoryCountForTheWorkingSet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newTierRig(t, smallGuest, func(o *Options) { o.ReadCacheBytes, o.FormatLevel = 4*smallGuest, formatLevel8 })
+		r.fill(0)
+		for _, read := range slices.Backward(smallBoot) { // in this order, it is no start
+			r.heat(read.Offset, 4096)
+		}
+		time.Sleep(time.Hour)
+		before := r.v.WorkingSetRevision()
+		for _, read := range smallBoot {
+			if !r.isHot(read.Offset, 4096) {
+				t.Fatal("the data has left the memory")
+			}
+		}
+		if time.Sleep(time.Hour); r.v.WorkingSetRevision() == before {
+			t.Error("a start that was read from memory is not stored")
+		}
+	})
+}
+
 // Hosts that stop responding hold hot blocks up to a limit, and then their share of the buffers.
 func TestDeadHostsCannotHoldTheHotBlocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
