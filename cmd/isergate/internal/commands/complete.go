@@ -22,9 +22,9 @@ const completionTimeout = time.Second
 
 // flagWords are the values of flags that take one of a few words.
 var flagWords = map[string][]string{
-	"ack":        {"memory", "local", "object"},
-	"flush":      {"memory", "local", "object"},
-	"level":      {"local", "object"},
+	"ack":        {"memory", "local", "quorum", "object"},
+	"flush":      {"memory", "local", "quorum", "object"},
+	"level":      {"local", "quorum", "object"},
 	"durability": volumecmd.DurabilityNames(),
 	"on-unmet":   {"block", "error", "degrade"},
 	"for":        api.ConnectKinds(),
@@ -44,6 +44,11 @@ func completions(c *cli.Env, cmd *cobra.Command) {
 		if cmd.Flags().Lookup(name) != nil || cmd.PersistentFlags().Lookup(name) != nil {
 			_ = cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 		}
+	}
+	if cmd.Flags().Lookup("host") != nil {
+		_ = cmd.RegisterFlagCompletionFunc("host", func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+			return names(cmd.Context(), c, "HOST", nil, typed), cobra.ShellCompDirectiveNoFileComp
+		})
 	}
 	for _, sub := range cmd.Commands() {
 		completions(c, sub)

@@ -27,3 +27,18 @@ func TestEveryArgumentCompletesWithoutGateway(t *testing.T) {
 	}
 	visit(clitest.Tree(nil, nil))
 }
+
+func TestFlagValuesComplete(t *testing.T) {
+	s := clitest.StartShell(t)
+	s.OK("host add db1 " + clitest.Initiator)
+	t.Setenv("ISERGATE_API", s.API)
+	for line, want := range map[string]string{
+		"volume create v --host": "db1", "volume create v --ack": "quorum", "volume set v --flush": "quorum", "volume wait v --level": "quorum",
+	} {
+		var out strings.Builder
+		clitest.Run(slices.Concat([]string{"__complete"}, strings.Fields(line), []string{""}), &out, io.Discard)
+		if !slices.Contains(strings.Fields(out.String()), want) {
+			t.Errorf("%s offers %q", line, &out)
+		}
+	}
+}
