@@ -49,7 +49,7 @@ func TestPackagesAndTypesStaySmall(t *testing.T) {
 	}
 }
 
-// A short subcommand may be in its parent's file, and a superseded one beside its replacement.
+// A short subcommand may be in its parent's file, and a superseded one in any file.
 func TestCommandsAreInFilesOfTheirNames(t *testing.T) {
 	defines := func(command, name string) bool {
 		file := strings.NewReplacer(" ", "_", "-", "_").Replace(command) + ".go"
