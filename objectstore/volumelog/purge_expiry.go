@@ -274,11 +274,13 @@ func (b *Pair) checkNotRestored(ctx context.Context, id uuid.UUID) error {
 func (b *Pair) checkPurgedAsInSource(ctx context.Context, id uuid.UUID) error {
 	to := steady(b.To)
 	there, err := readTombstone(ctx, to, id)
-	if there == nil {
+	if err != nil {
 		return err
 	}
-	if t, err := readTombstone(ctx, steady(b.From), id); err != nil || t != nil && t.Node == there.Node {
-		return err
+	if there != nil { // otherwise the purge has only begun, and the fences alone decide
+		if t, err := readTombstone(ctx, steady(b.From), id); err != nil || t != nil && t.Node == there.Node {
+			return err
+		}
 	}
 	for epoch := uint64(0); ; {
 		if epoch, err = laterEpoch(ctx, to, id, epoch); epoch == 0 || err != nil {
@@ -287,7 +289,7 @@ func (b *Pair) checkPurgedAsInSource(ctx context.Context, id uuid.UUID) error {
 		if fence, err := lastFence(ctx, to, id, epoch); err != nil {
 			return err
 		} else if fence != nil && lineage.EverRestored(fence.Generation) {
-			return fmt.Errorf("%w: node %s has purged the volume there after a restore", ErrDiverged, there.Node)
+			return fmt.Errorf("%w: the volume was purged there after a restore", ErrDiverged)
 		}
 	}
 }

@@ -203,6 +203,20 @@ func TestCopyByHandKeepsThePinOfARestoredClone(t *testing.T) {
 	})
 }
 
+// beforeTombstone calls do once, when a purge has closed a volume's log and is about to store its tombstone.
+type beforeTombstone struct {
+	objectstore.Bucket
+	do func()
+}
+
+func (b *beforeTombstone) PutIfAbsent(ctx context.Context, key string, body []byte) error {
+	if do := b.do; do != nil && strings.HasSuffix(key, "/tombstone") {
+		b.do = nil
+		do()
+	}
+	return b.Bucket.PutIfAbsent(ctx, key, body)
+}
+
 func TestCopyKeepsThePinOfACloneThatWasMadeThere(t *testing.T) {
 	run(t, nil, func(r *rig) {
 		v, c := r.family()
@@ -215,13 +229,20 @@ func TestCopyKeepsThePinOfACloneThatWasMadeThere(t *testing.T) {
 		made, err := there.Clone(r.ctx, "d", config)
 		r.must(err)
 		r.content[made.ID()] = r.content[c.ID()]
-		r.must(other.Forget(r.ctx, c.ID(), r.second, true))
 		r.purge(c)
 		r.must(v.ReleaseClones(r.ctx))
 		r.write(v, 1)
-		if _, err := volumelog.CatchUp(r.ctx, r.first, r.second, v.ID(), volumelog.Position{}); !errors.Is(err, volumelog.ErrPinNeeded) {
-			t.Errorf("CatchUp: %v", err)
+		refused := func(when string) {
+			if _, err := volumelog.CatchUp(r.ctx, r.first, r.second, v.ID(), volumelog.Position{}); !errors.Is(err, volumelog.ErrPinNeeded) {
+				t.Errorf("CatchUp %s: %v", when, err)
+			}
 		}
+		interrupted := &beforeTombstone{Bucket: r.second, do: func() { refused("during the purge of the clone between") }}
+		r.must(other.Forget(r.ctx, c.ID(), interrupted, true))
+		if interrupted.do != nil {
+			t.Fatal("the purge has stored no tombstone")
+		}
+		refused("after that purge")
 		r.rehearse(made.ID(), cache.RestoreOptions{})
 
 		r.must(other.Forget(r.ctx, made.ID(), r.second, true))
