@@ -40,7 +40,8 @@ type blockIndex struct {
 	spaces  atomic.Uint64 // given to volumes so far
 	lent    atomic.Int64  // bytes in loans, plus one for each other use of a cell, plus closedLoans
 
-	admitAll bool // see LimitBlocks
+	replacing atomic.Bool // the last admission has evicted a block
+	admitAll  bool        // see LimitBlocks
 
 	// Guarded by Cache.mu.
 	frames     []int32 // slots
@@ -139,6 +140,7 @@ func (c *Cache) claimCellLocked() uint32 {
 		if reuse := e.reuse.Load(); reuse > 0 {
 			e.reuse.Store(reuse - 1)
 		} else if e.claim() {
+			x.replacing.Store(e.key.Load() != 0)
 			return n
 		}
 	}

@@ -17,11 +17,14 @@ func (v *DiskVolume) Retain(p Piece) {
 	}
 	first := v.blockKey(line * LineSectors)
 	wanted := x.history.note(first, whole)
+	small := len(p.Data) <= maxRefreshed
 	if x.admitAll {
 		wanted = whole
+	} else if wanted != 0 && small && !x.mayReplace() {
+		wanted = 0
 	}
 	// Large reads skip these searches: a stale block of theirs returns after a second read.
-	if len(p.Data) <= maxRefreshed {
+	if small {
 		for block := range eachBit(whole &^ wanted) {
 			if x.find(first+uint64(block)) != 0 {
 				wanted |= 1 << block
@@ -50,6 +53,14 @@ func (v *DiskVolume) Retain(p Piece) {
 
 // maxRefreshed is the longest read whose blocks replace their older versions at once.
 const maxRefreshed = 16 << 10
+
+const replaceEvery = 8
+
+// mayReplace admits only one in replaceEvery repeated small reads while admissions evict blocks. If the data
+// exceeds the memory, most blocks are no hotter than those, and their copies would cost more than hits save.
+func (x *blockIndex) mayReplace() bool {
+	return !x.replacing.Load() || mix(uint64(x.history.clock.Load()))%replaceEvery == 0
+}
 
 // placeBlockLocked returns a claimed cell that is assigned to the block. It returns 0 if the block is
 // there already, or if no cell is available.

@@ -172,6 +172,32 @@ func TestScansLeaveHotBlocks(t *testing.T) {
 	}
 }
 
+func TestSmallReadsBeyondTheMemoryAreRarelyCopied(t *testing.T) {
+	const blocks = memoryLines * cellsPerFrame
+	v, rng := openDisk(t, vfs.NewMem(), 16), rand.New(rand.NewPCG(1, 1))
+	// read makes so many random reads for each of n blocks, and returns the shares of hits and of admissions.
+	read := func(first, n uint64, times int) (hit, copied float64) {
+		share := 1 / float64(times*int(n))
+		for range times * int(n) {
+			sector := (first + rng.Uint64N(n)) * blockSectors
+			if isHot(t, v, sector, blockSectors, 1) {
+				hit += share
+			} else if v.Retain(piece(sector, blockSectors, 1)); v.d.c.blocks.find(v.blockKey(sector)) != 0 {
+				copied += share
+			}
+		}
+		return hit, copied
+	}
+	read(0, 3*blocks, 4)
+	if hit, copied := read(0, 3*blocks, 4); hit < 0.25 || copied > hit/8 {
+		t.Errorf("%.2f of the reads hit, and %.2f were copied", hit, copied)
+	}
+	read(4*blocks, blocks/2, 64)
+	if hit, _ := read(4*blocks, blocks/2, 1); hit < 0.95 {
+		t.Errorf("of new data that fits, %.2f of the reads hit", hit)
+	}
+}
+
 func TestBlocksInUseOutlastOthers(t *testing.T) {
 	v := openDisk(t, vfs.NewMem(), 16)
 	heatLines(v, 0, 8)
