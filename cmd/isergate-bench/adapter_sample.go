@@ -18,6 +18,8 @@ const (
 	maxAdapterWindows = 9
 	// maxDownloaded is the share of a read load's bytes that may come from the bucket without a note.
 	maxDownloaded = 0.01
+	// sampleGrowth is the most that a sample of writes adds to the bucket, as a multiple of a node's memory.
+	sampleGrowth = 6
 )
 
 // adapterWindow is a window with what the stand-in reported of it.
@@ -126,6 +128,11 @@ func (s *adapterSite) beforeWindow(l adapterLoad) error {
 func (s *adapterSite) sample(ctx context.Context, l adapterLoad) (Sample, error) {
 	if l.access == idleSession {
 		return s.sampleIdle(ctx)
+	}
+	if l.pattern.Writes() {
+		if err := prefault(sampleGrowth * s.scale()); err != nil {
+			return Sample{}, err
+		}
 	}
 	costsBefore, err := s.costs(ctx)
 	if err != nil {
