@@ -12,6 +12,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/isergate/isergate/cluster"
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/internal/testtier"
@@ -101,6 +103,17 @@ func (c *nodes) recovered(g *gatewayProcess, h *oracle.History, generation uint6
 	if err := u.Flush(c.t.Context()); err != nil {
 		c.t.Errorf("the second flush: %v", err)
 	}
+}
+
+// hasFinishedRecovery reads a copy of a running node's Raft log. An owner serves a recovered volume
+// first, and records that a moment later. Until then, the recovery can be repeated.
+func (g *gatewayProcess) hasFinishedRecovery() bool {
+	dir := g.t.TempDir()
+	if os.CopyFS(dir, os.DirFS(filepath.Join(g.data(), "cluster"))) != nil {
+		return false // the node has renamed a file
+	}
+	left, err := cluster.Inspect(dir)
+	return err == nil && !slices.ContainsFunc(left.State.Configurations, func(c *meta.Configuration) bool { return c.Recovered })
 }
 
 // enter brings a gateway into the cluster.
@@ -194,6 +207,7 @@ func TestMajorityLost(t *testing.T) {
 	if epochs := epochsIn(t, left.bucket(), id); epochs > 32 { // failovers on a busy machine add some
 		t.Errorf("the bucket has objects in %d epochs after the recovery", epochs)
 	}
+	c.until("the cluster's log records the end of the recovery", left.hasFinishedRecovery)
 	left.kill()
 	left.refused("no recovery is needed", "recover")
 	left.refused("the only member", "leave")
