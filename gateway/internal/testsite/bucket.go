@@ -256,6 +256,9 @@ func (s SimStore) PutIfAbsent(ctx context.Context, key string, body []byte) erro
 	if strings.HasPrefix(key, "probe/") && strings.HasSuffix(key, "/large") {
 		body = nil // it is costly to copy, and never read
 	}
+	if err := s.Process.Node.Site.Internet.Up.carry(ctx, len(body)); err != nil {
+		return err
+	}
 	return s.request(ctx, objectstore.OpPut, func(b objectstore.Bucket) error {
 		if s.Target.IgnoresConditions.Load() {
 			_ = b.Delete(ctx, key) // if it fails, so does the put
@@ -278,11 +281,19 @@ func (s SimStore) Delete(ctx context.Context, keys ...string) error {
 }
 
 func (s SimStore) Get(ctx context.Context, key string, limit int64) ([]byte, error) {
-	return simQuery(ctx, s, objectstore.OpGet, key, func(b objectstore.Bucket) ([]byte, error) { return b.Get(ctx, key, limit) })
+	body, err := simQuery(ctx, s, objectstore.OpGet, key, func(b objectstore.Bucket) ([]byte, error) { return b.Get(ctx, key, limit) })
+	if lost := s.Process.Node.Site.Internet.Down.carry(ctx, len(body)); lost != nil {
+		return nil, lost
+	}
+	return body, err
 }
 
 func (s SimStore) GetRange(ctx context.Context, key string, off int64, into []byte) (int, error) {
-	return simQuery(ctx, s, objectstore.OpGetRange, key, func(b objectstore.Bucket) (int, error) { return b.GetRange(ctx, key, off, into) })
+	n, err := simQuery(ctx, s, objectstore.OpGetRange, key, func(b objectstore.Bucket) (int, error) { return b.GetRange(ctx, key, off, into) })
+	if lost := s.Process.Node.Site.Internet.Down.carry(ctx, n); lost != nil {
+		return 0, lost
+	}
+	return n, err
 }
 
 func (s SimStore) Head(ctx context.Context, key string) (objectstore.Info, error) {

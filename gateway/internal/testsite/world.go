@@ -128,18 +128,19 @@ type SiteOptions struct {
 
 // WorldSite is a standalone node or a cluster.
 type WorldSite struct {
-	W       *SimWorld
-	Name    string
-	dir     string
-	Options SiteOptions
-	Nodes   []*SimNode
-	links   sync.Map // *SimLink by *SimBucket
-	formed  bool     // the nodes have been made a cluster
+	W        *SimWorld
+	Name     string
+	dir      string
+	Options  SiteOptions
+	Nodes    []*SimNode
+	Internet Internet
+	links    sync.Map // *SimLink by *SimBucket
+	formed   bool     // the nodes have been made a cluster
 }
 
 // NewSite installs and starts a site.
 func (w *SimWorld) NewSite(name string, o SiteOptions) *WorldSite {
-	s := &WorldSite{W: w, Name: name, dir: w.T.TempDir(), Options: o}
+	s := &WorldSite{W: w, Name: name, dir: w.T.TempDir(), Options: o, Internet: newInternet()}
 	w.sites = append(w.sites, s)
 	s.SetKeys(o.Keys...)
 	for range cmp.Or(o.Nodes, 1) {
