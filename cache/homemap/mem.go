@@ -18,6 +18,8 @@ type Mem struct {
 	clones  int // a table from before the latest clone is shared, and copied before it changes
 	closed  bool
 
+	unreadable map[memPage]bool // see MakeUnreadable
+
 	// Fault, if set, is called before and after each change takes effect; an error
 	// makes the call fail, after which only Get, Scan and CrashClone make sense. Set it
 	// before use.
@@ -46,7 +48,7 @@ func (s *Mem) CrashClone() *Mem {
 
 func (s *Mem) cloneLocked() *Mem {
 	s.clones++
-	return &Mem{records: maps.Clone(s.records), clones: s.clones}
+	return &Mem{records: maps.Clone(s.records), clones: s.clones, unreadable: maps.Clone(s.unreadable)}
 }
 
 func (s *Mem) valuesLocked(k memKey) map[uint64][]byte {
@@ -72,6 +74,9 @@ func (s *Mem) Get(volume uuid.UUID, t Table, key uint64, dst []byte) ([]byte, bo
 		return dst, false, ErrClosed
 	}
 	v, ok := s.valuesLocked(memKey{volume, t})[key]
+	if ok && s.unreadableLocked(volume, t, key) {
+		return dst, false, errMemUnreadable
+	}
 	return append(dst, v...), ok, nil
 }
 
@@ -88,7 +93,9 @@ func (s *Mem) Scan(volume uuid.UUID, t Table, from uint64, keysOnly bool, fn fun
 	slices.Sort(keys)
 	values := make([][]byte, len(keys))
 	for i, k := range keys {
-		values[i] = table[k]
+		if !s.unreadableLocked(volume, t, k) {
+			values[i] = table[k]
+		}
 	}
 	closed := s.closed
 	s.mu.RUnlock()
@@ -99,6 +106,8 @@ func (s *Mem) Scan(volume uuid.UUID, t Table, from uint64, keysOnly bool, fn fun
 		v := values[i]
 		if keysOnly {
 			v = nil
+		} else if v == nil {
+			return errMemUnreadable
 		}
 		if more, err := fn(k, v); !more || err != nil {
 			return err
@@ -131,6 +140,9 @@ func (s *Mem) Apply(volume uuid.UUID, b *Batch) error {
 			t = &memTable{map[uint64][]byte{}, s.clones}
 			maps.Copy(t.values, s.valuesLocked(k))
 			s.records[k] = t
+		}
+		if r.Table == Pages {
+			delete(s.unreadable, memPage{volume, r.Key})
 		}
 		if r.Value != nil {
 			t.values[r.Key] = bytes.Clone(r.Value)

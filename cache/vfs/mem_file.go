@@ -29,6 +29,8 @@ type memPage struct {
 	old   *[pageSize]byte // durable content; nil when it equals data
 	dirty uint8           // bit per sector that differs, or may differ, from old
 	lost  uint8           // sectors in dirty that the system takes for clean: no sync writes them
+
+	unreadable bool // see Mem.MakeUnreadable
 }
 
 func newMemNode() *memNode {
@@ -70,6 +72,7 @@ func (n *memNode) writePage(i, at int64, b []byte) {
 		*p.old = p.data
 	}
 	copy(p.data[at:], b)
+	p.unreadable = false
 	for s := at / SectorSize; s <= (at+int64(len(b))-1)/SectorSize; s++ {
 		p.dirty |= 1 << s
 		p.lost &^= 1 << s
@@ -123,7 +126,7 @@ func (n *memNode) crashClone(rng *rand.Rand, keep func() bool, odds float64, who
 	}
 	for _, i := range slices.Sorted(maps.Keys(n.pages)) {
 		p := n.pages[i]
-		q := &memPage{data: p.data}
+		q := &memPage{data: p.data, unreadable: p.unreadable}
 		if p.old != nil {
 			all := whole && keep()
 			for s := range sectorsPerPage {
@@ -174,10 +177,13 @@ func (f *memFile) ReadAt(b []byte, off int64) (int, error) {
 	for done < len(b) && off < f.n.size {
 		i, at := off/pageSize, off%pageSize
 		k := int(min(int64(len(b)-done), pageSize-at, f.n.size-off))
-		if p := f.n.pages[i]; p != nil {
-			copy(b[done:done+k], p.data[at:])
-		} else {
+		switch p := f.n.pages[i]; {
+		case p == nil:
 			clear(b[done : done+k])
+		case p.unreadable:
+			return done, f.fault("read", syscall.EIO)
+		default:
+			copy(b[done:done+k], p.data[at:])
 		}
 		done, off = done+k, off+int64(k)
 	}

@@ -238,6 +238,9 @@ func (s *Store) update(change func(log, values *bbolt.Bucket) error) (err error)
 		}
 	}()
 	defer caught(&err)()
+	if err := simsync.Fault(s.path); err != nil {
+		return &os.PathError{Op: "update", Path: s.path, Err: err}
+	}
 	err = s.untilRoom(func() error {
 		return s.db.Update(func(tx *bbolt.Tx) error { return change(tx.Bucket(bucketLog), tx.Bucket(bucketValues)) })
 	})

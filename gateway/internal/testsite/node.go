@@ -1,6 +1,7 @@
 package testsite
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -50,6 +51,7 @@ type SimNode struct {
 	BrokenFiles    atomic.Pointer[string] // see failIfBroken
 	stallEnd       atomic.Int64           // see Stall; in nanoseconds of Unix time
 	pauseEnd       atomic.Int64           // likewise for Pause
+	drive          driveFaults
 	// BucketFault, if set, is called before each request of this node, which fails with its error.
 	BucketFault atomic.Pointer[func(context.Context, objectstore.Op) error]
 }
@@ -103,6 +105,7 @@ func (s *WorldSite) AddNode() *SimNode {
 	w.T.Cleanup(func() {
 		n.Crash()
 		_ = n.Stop()
+		time.Sleep(time.Duration(n.drive.longestRead.Load())) // a stop does not wait for probes
 	})
 	s.Nodes = append(s.Nodes, n)
 	return n
@@ -242,6 +245,7 @@ func (n *SimNode) Wipe() {
 	_ = n.Stop()
 	t, dir := n.Site.W.T, n.Cfg.DataDir
 	n.Disk, n.Maps = vfs.NewMem(), homemap.NewMem()
+	n.MendDrive()
 	NoError(t, errors.Join(os.RemoveAll(dir), os.Mkdir(dir, 0o700)))
 	if level := n.Site.Options.Level; level != 0 {
 		file, err := catalog.OpenFile(dir)
@@ -256,8 +260,13 @@ func (p *simProcess) serve(ctx context.Context, serving func()) error {
 	m := seam.Machine{
 		Engine: func(o *cache.Options) {
 			o.PrivateMapExtents, o.HotMemoryBytes = n.Site.W.PrivateExtents, n.Site.W.HotMemoryBytes
-			o.FS, o.HomeStore = vfs.Faulty(vfs.Faulty(vfs.Faulty(n.Disk, n.delaySync), n.failIfFull), n.failIfBroken), n.Maps
-			n.Maps.Fault = func(string, bool) error { return n.failIfBroken(vfs.OpWrite, "/maps/", 0, 0) }
+			o.FS, o.HomeStore = n.Disk, n.Maps
+			for _, hook := range []vfs.Hook{n.delaySync, n.delayRead, n.failIfFull, n.failIfBroken, n.failIfDead} {
+				o.FS = vfs.Faulty(o.FS, hook)
+			}
+			n.Maps.Fault = func(string, bool) error {
+				return cmp.Or(n.failIfDead(vfs.OpWrite, "/maps/", 0, 0), n.failIfBroken(vfs.OpWrite, "/maps/", 0, 0))
+			}
 		},
 		OpenBucket: p.openBucket, ListenAPI: p.listenAPI, SharesProcess: true,
 	}
