@@ -54,6 +54,13 @@ var mutants = []mutant{
 		test: journal("TestFailedSyncOnThreadIsFinal"),
 	},
 	{
+		name: "a short write of the journal's disk thread counts as synced",
+		file: "cache/internal/diskthread/thread_linux.go",
+		from: "case r.written != uintptr(bytes):",
+		to:   "case false:",
+		test: journal("TestShortWriteOnThreadIsRepeated"),
+	},
+	{
 		name: "a write is acknowledged before the journal has it",
 		file: "cache/write.go",
 		from: "if fromMemory && o.due == Memory {",

@@ -105,6 +105,30 @@ func TestLocatorFindsWhatTheIndexHad(t *testing.T) {
 	}
 }
 
+// The locator never forgets a place, so it can list a line twice. Each place has only a part of it here.
+func TestSectorInTwoPlacesCountsOnce(t *testing.T) {
+	mem := vfs.NewMem()
+	v := openDisk(t, mem, 8)
+	writeLines(v, 0, 1, Fetched)
+	saveLocator(t, v)
+	v.Outdate(0, LineSectors)
+	writeLines(v, 0, 1, Fetched)
+	v.d.c.Close()
+	places := 0
+	whileLoading(t, mem, 8, func(v *DiskVolume) {
+		places = len(v.d.search.Load().find(ctx, v.tag, 0))
+		if !found(t, v, 0, 16, 1) {
+			t.Error("the cached sectors were not found")
+		}
+		if found(t, v, 0, 32, 1) {
+			t.Error("a piece was found although only half of it is cached")
+		}
+	})
+	if places < 2 {
+		t.Errorf("the locator has %d places for the line, want two", places)
+	}
+}
+
 // The lines that get their slots during the passes over the index are not all in the table.
 func TestLocatorHasLinesThatArriveWhileItIsMade(t *testing.T) {
 	mem := vfs.NewMem()
