@@ -82,10 +82,17 @@ func init() {
 		},
 		{
 			name: "O6: relocation inserts data whatever the map holds",
-			file: "cache/internal/home/overlay.go",
+			file: "cache/homemap/relocate.go",
 			from: "for _, x := range current {",
-			to:   "moved, current = append(moved, move), nil\nfor _, x := range current {",
+			to:   "moved, current = append(moved, m.Extent), nil\nfor _, x := range current {",
 			test: collection,
+		},
+		{
+			name: "O6: an export moves a relocation's range without comparing its source",
+			file: "cache/homemap/object.go",
+			from: "if o.Header.Sources == nil {",
+			to:   "if true {",
+			test: test{pkg: "./gateway/internal/extract", run: "TestRelocationLosesToLaterWritesAndDiscards"},
 		},
 		{
 			name: "O7: objects are encrypted without a random salt",

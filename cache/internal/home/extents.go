@@ -1,9 +1,11 @@
 package home
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -14,49 +16,29 @@ const FrameSectors = volumelog.FramePayload / sectorBytes
 const sectorBytes = work.SectorBytes
 
 // Object is a data object of the log.
-type Object struct {
-	Header  *volumelog.Header
-	Extents []extent.Extent // the header's, in the map's form
-}
+type Object homemap.Object
 
 // NewObject checks the extents of a header and converts them.
-func NewObject(h *volumelog.Header) (o Object, err error) {
-	o = Object{h, make([]extent.Extent, len(h.Extents))}
-	for i, x := range h.Extents {
-		if o.Extents[i], err = homeExtent(h.Location(x), x); err != nil {
-			return Object{}, err
-		}
-	}
-	return o, nil
+func NewObject(h *volumelog.Header) (Object, error) {
+	o, err := homemap.NewObject(h)
+	return Object(o), asDamage(err)
 }
 
-// extentOf is homeExtent for an entry of a stored map.
+// extentOf checks an entry of a stored map and converts it.
 func extentOf(e volumelog.Entry) (extent.Extent, error) {
-	return homeExtent(e.Location, volumelog.Extent{Kind: e.Kind, LSN: e.LSN, Offset: e.Offset, Length: e.Length, BlockLength: e.BlockLength})
+	x, err := homemap.ExtentOf(e)
+	return x, asDamage(err)
 }
 
-// homeExtent describes an extent of an object as one of the home map. What comes from a
-// bucket is checked.
-func homeExtent(loc volumelog.Location, x volumelog.Extent) (extent.Extent, error) {
-	y := extent.Extent{Start: x.Offset / sectorBytes, Sectors: x.Length / sectorBytes, LSN: x.LSN}
-	switch x.Kind {
-	case volumelog.ExtentData:
-		y.Kind = extent.Data
-	case volumelog.ExtentZero:
-		y.Kind = extent.Zero
-	case volumelog.ExtentSame:
-		y.Kind, y.Loc.Block = extent.Same, uint8(x.BlockLength/sectorBytes)
+// asDamage makes an invalid extent count as damage of the volume.
+func asDamage(err error) error {
+	if errors.Is(err, homemap.ErrInvalidExtent) {
+		return fmt.Errorf("%w: %w", err, work.ErrDamaged)
 	}
-	if y.Kind != extent.Zero {
-		y.Loc.Ref, y.Loc.Epoch, y.Loc.Header, y.Loc.Sector = loc.Seq, uint32(loc.Epoch), loc.HeaderBlocks, loc.Sector
-	}
-	if err := y.Validate(); err != nil || loc.Epoch > 1<<32-1 {
-		return extent.Extent{}, fmt.Errorf("object %d/%d contains an invalid extent: %w: %w", loc.Epoch, loc.Seq, work.ErrDamaged, err)
-	}
-	return y, nil
+	return err
 }
 
-// EntryOf is the inverse of homeExtent.
+// EntryOf is the inverse of extentOf.
 func EntryOf(x extent.Extent) volumelog.Entry {
 	en := volumelog.Entry{LSN: x.LSN, Offset: x.Start * sectorBytes, Length: x.Sectors * sectorBytes}
 	switch x.Kind {
@@ -68,7 +50,7 @@ func EntryOf(x extent.Extent) volumelog.Entry {
 	case extent.Same:
 		en.Kind, en.BlockLength = volumelog.ExtentSame, uint32(x.Loc.Block)*sectorBytes
 	}
-	en.Location = volumelog.Location{Epoch: uint64(x.Loc.Epoch), Seq: x.Loc.Ref, HeaderBlocks: x.Loc.Header, Sector: x.Loc.Sector}
+	en.Location = homemap.LocationOf(x)
 	return en
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -79,28 +80,13 @@ func (h *Home) Prefetch(ctx context.Context, o Object) {
 	}
 }
 
-// changesOf returns the extents that an object changes in the map as it is now. A relocation moves only
-// the sectors that still have its LSN and source, so it may have to fetch parts of the base.
-func (h *Home) changesOf(ctx context.Context, o Object) (moved []extent.Extent, err error) {
-	if o.Header.Sources == nil {
-		return o.Extents, nil
-	}
-	var current []extent.Extent
-	for i, move := range o.Extents {
-		source, err := homeExtent(o.Header.Sources[i], o.Header.Extents[i])
-		if err == nil {
-			current, err = h.fetchingLookup(ctx, move.Start, move.Sectors, current[:0])
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, x := range current {
-			if x == source.Part(x.Start, x.Sectors) {
-				moved = append(moved, move.Part(x.Start, x.Sectors))
-			}
-		}
-	}
-	return moved, nil
+// changesOf returns the extents that an object changes in the map as it is now. For a relocation, it may
+// have to fetch parts of the base.
+func (h *Home) changesOf(ctx context.Context, o Object) ([]extent.Extent, error) {
+	changes, err := homemap.Object(o).Changes(func(start, n uint64, out []extent.Extent) ([]extent.Extent, error) {
+		return h.fetchingLookup(ctx, start, n, out)
+	})
+	return changes, asDamage(err)
 }
 
 // Shared reports whether the map is large enough to rest on layers. Routine work must not walk it.

@@ -63,7 +63,7 @@ func (d *Disk) erase(keep *extent.Map, emit func(diskimage.Change) error) error 
 		if err := emit(diskimage.Change{Offset: int64(x.Start) * sector, Length: int64(x.Sectors) * sector}); err != nil {
 			return err
 		}
-		unmap(d.have, x)
+		d.have.RemoveUpTo(x.Start, x.Sectors, math.MaxUint64)
 	}
 	return nil
 }

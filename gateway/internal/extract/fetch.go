@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -142,7 +143,7 @@ func (d *Disk) read(ctx context.Context, r run, buf []byte) ([]byte, error) {
 }
 
 func (d *Disk) decode(ctx context.Context, r run, buf []byte) ([]byte, error) {
-	at := locationOf(r.extents[0])
+	at := homemap.LocationOf(r.extents[0])
 	frames, err := d.reader.FetchData(ctx, d.bucket, d.holderOf(at.Position()), at, int(r.first), int(r.end-r.first), buf)
 	if err != nil {
 		return nil, err
@@ -158,7 +159,7 @@ func (d *Disk) decode(ctx context.Context, r run, buf []byte) ([]byte, error) {
 		}
 	}
 	for _, x := range r.extents {
-		if from, to := r.span(x); to > len(payload) || !frames.Has(locationOf(x), to-from) {
+		if from, to := r.span(x); to > len(payload) || !frames.Has(homemap.LocationOf(x), to-from) {
 			return nil, fmt.Errorf("%w: it lacks sector %d", objectstore.ErrCorrupt, x.Loc.Sector)
 		}
 	}

@@ -3,9 +3,9 @@ package extract
 import (
 	"fmt"
 	"iter"
-	"math"
 
 	"github.com/isergate/isergate/cache/extent"
+	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -16,72 +16,43 @@ func replayInto(m *extent.Map, keys *volumelog.Keys) volumelog.Replay {
 		Keys:  keys,
 		Reset: func(*volumelog.Manifest) error { m.Clear(); return nil },
 		Entry: func(e volumelog.Entry) error {
-			x, err := extentOf(volumelog.Extent{Kind: e.Kind, LSN: e.LSN, Offset: e.Offset, Length: e.Length, BlockLength: e.BlockLength}, e.Location)
+			x, err := homemap.ExtentOf(e)
 			if err == nil && x.Kind != extent.Zero {
 				m.Insert(x)
 			}
-			return err
+			return asCorrupt(err)
 		},
-		Apply: func(h *volumelog.Header) error { return apply(m, h) },
+		Apply: func(h *volumelog.Header) error { return asCorrupt(apply(m, h)) },
 	}
 }
 
+// apply inserts the changes of an object. As in the engine's maps, the highest LSN wins.
 func apply(m *extent.Map, h *volumelog.Header) error {
-	for i, stored := range h.Extents {
-		x, err := extentOf(stored, h.Location(stored))
-		if err != nil {
-			return err
+	o, err := homemap.NewObject(h)
+	if err != nil {
+		return err
+	}
+	changes, err := o.Changes(func(start, n uint64, out []extent.Extent) ([]extent.Extent, error) {
+		return m.Lookup(start, n, out), nil
+	})
+	for _, x := range changes {
+		if x.Kind == extent.Zero {
+			m.RemoveUpTo(x.Start, x.Sectors, x.LSN)
+		} else {
+			m.Insert(x)
 		}
-		if h.Sources == nil {
-			replace(m, x)
-			continue
-		}
-		source, err := extentOf(stored, h.Sources[i])
-		if err != nil {
-			return err
-		}
-		for _, old := range m.Lookup(x.Start, x.Sectors, nil) {
-			if old == source.Part(old.Start, old.Sectors) { // a relocation moves only what is still at its source
-				replace(m, x.Part(old.Start, old.Sectors))
-			}
-		}
+	}
+	return err
+}
+
+func asCorrupt(err error) error {
+	if err != nil {
+		return fmt.Errorf("%w: %w", objectstore.ErrCorrupt, err)
 	}
 	return nil
 }
 
-func unmap(m *extent.Map, x extent.Extent) { m.RemoveUpTo(x.Start, x.Sectors, math.MaxUint64) }
-
-func replace(m *extent.Map, x extent.Extent) {
-	unmap(m, x)
-	if x.Kind != extent.Zero {
-		m.Insert(x)
-	}
-}
-
-func extentOf(e volumelog.Extent, at volumelog.Location) (extent.Extent, error) {
-	x := extent.Extent{
-		Start: e.Offset / sector, Sectors: e.Length / sector, LSN: e.LSN,
-		Loc: extent.Location{Epoch: uint32(at.Epoch), Ref: at.Seq, Header: at.HeaderBlocks, Sector: at.Sector},
-	}
-	switch e.Kind {
-	case volumelog.ExtentData:
-		x.Kind = extent.Data
-	case volumelog.ExtentZero:
-		x.Kind = extent.Zero
-	case volumelog.ExtentSame:
-		x.Kind, x.Loc.Block = extent.Same, uint8(e.BlockLength/sector)
-	}
-	if x.Validate() != nil || at.Epoch > math.MaxUint32 {
-		return x, fmt.Errorf("%w: invalid extent at offset %d in object %v", objectstore.ErrCorrupt, e.Offset, at.Position())
-	}
-	return x, nil
-}
-
-func locationOf(x extent.Extent) volumelog.Location {
-	return volumelog.Location{Epoch: uint64(x.Loc.Epoch), Seq: x.Loc.Ref, HeaderBlocks: x.Loc.Header, Sector: x.Loc.Sector}
-}
-
-func objectOf(x extent.Extent) volumelog.Position { return locationOf(x).Position() }
+func objectOf(x extent.Extent) volumelog.Position { return homemap.LocationOf(x).Position() }
 
 // sameWrite reports whether y, which lies within x, has the content of x there. An LSN of 0 is unknown.
 func sameWrite(x, y extent.Extent) bool {

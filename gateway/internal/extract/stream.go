@@ -81,7 +81,7 @@ func (d *Disk) followRelocations(now *extent.Map) {
 		found = d.want.Lookup(x.Start, x.Sectors, found[:0])
 		for _, old := range found {
 			if moved := x.Part(old.Start, old.Sectors); moved != old && sameWrite(x, old) {
-				replace(d.want, moved)
+				d.want.Insert(moved)
 			}
 		}
 	}
