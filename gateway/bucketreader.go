@@ -131,7 +131,7 @@ func isAny(err error, kinds ...error) bool {
 
 func (r *BucketReader) openIn(ctx context.Context, raw objectstore.Bucket, s StoredState) (out StoredDisk, _ *extract.Disk, _ error) {
 	b := counted{raw, &r.Read}
-	v, err := volumelog.Find(ctx, b, s.Volume)
+	v, err := volumelog.Find(ctx, extract.AsListed(b), s.Volume)
 	if err != nil {
 		return out, nil, err
 	}
@@ -139,7 +139,7 @@ func (r *BucketReader) openIn(ctx context.Context, raw objectstore.Bucket, s Sto
 	if s.Snapshot == "" {
 		waived = []error{volumelog.ErrDiskUnreadable} // an image has no identity
 	}
-	if _, err := buckets.CheckBeforeRestore(ctx, b, v.ID, waived...); err != nil {
+	if _, err := buckets.CheckBeforeRestore(ctx, extract.AsListed(b), v.ID, waived...); err != nil {
 		return out, nil, err
 	}
 	disk, err := extract.Open(ctx, b, v.ID, r.ring, volumelog.Moment{Snapshot: s.Snapshot, At: s.At})
@@ -209,7 +209,7 @@ func explainReading(err error) error {
 // the last upload.
 func (r *BucketReader) Timeline(ctx context.Context, name string) (api.Timeline, []api.Snapshot, error) {
 	b := counted{r.bucket, &r.Read}
-	v, err := volumelog.Find(ctx, b, name)
+	v, err := volumelog.Find(ctx, extract.AsListed(b), name)
 	if err != nil {
 		return api.Timeline{}, nil, r.explain(name, err)
 	}

@@ -54,6 +54,7 @@ type Disk struct {
 	have     *extent.Map // what the receiver of Copy holds
 	failures map[volumelog.Position]int
 	buffers  []byte // runBytes for each worker
+	width    *width
 	window   window
 
 	done, total atomic.Int64
@@ -64,6 +65,7 @@ func Open(ctx context.Context, b objectstore.Bucket, id uuid.UUID, ring *volumel
 	d := &Disk{
 		bucket: b, id: id, moment: m, have: extent.NewMap(), failures: map[volumelog.Position]int{}, buffers: make([]byte, workers*runBytes),
 		reader: volumelog.Reader{Keys: volumelog.NewKeys(id, ring, false), Tables: volumelog.NewTableCache(4 << 20)},
+		width:  newWidth(),
 	}
 	if err := d.reload(ctx); err != nil {
 		return nil, err
@@ -104,7 +106,7 @@ func (d *Disk) reload(ctx context.Context) (err error) {
 func (d *Disk) load(ctx context.Context, moment volumelog.Moment) (m *extent.Map, info volumelog.MapInfo, err error) {
 	m = extent.NewMap()
 	for range attempts {
-		info, err = volumelog.ReadMap(ctx, d.bucket, d.id, moment, replayInto(m, d.reader.Keys))
+		info, err = volumelog.ReadMap(ctx, AsListed(d.bucket), d.id, moment, replayInto(m, d.reader.Keys))
 		if !unreadable(err) {
 			break
 		}

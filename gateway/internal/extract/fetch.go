@@ -3,9 +3,11 @@ package extract
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -16,7 +18,7 @@ import (
 )
 
 const (
-	workers      = 16 // objects that are read at a time
+	workers      = 16 // the most objects that are read at a time
 	runFrames    = 32 // that one request reads, and one more if a repeated block ends there
 	frameSectors = volumelog.FramePayload / sector
 	runBytes     = (runFrames + 1) * volumelog.MaxFrameBytes
@@ -40,6 +42,7 @@ func (e *readError) Unwrap() []error { return []error{objectstore.ErrCorrupt, e.
 type visitor func(x extent.Extent, payload []byte) error
 
 // fetch downloads each frame that the extents need once, and visits them in parts. It sorts the list.
+// After a readError it begins no further download, but finishes the running ones.
 func (d *Disk) fetch(ctx context.Context, list []extent.Extent, visit visitor) error {
 	slices.SortFunc(list, func(x, y extent.Extent) int { return objectOf(x).Compare(objectOf(y)) })
 	var mu sync.Mutex // guards list, and the calls of visit
@@ -54,13 +57,25 @@ func (d *Disk) fetch(ctx context.Context, list []extent.Extent, visit visitor) e
 		return extents
 	}
 	group, ctx := errgroup.WithContext(ctx)
+	var failed atomic.Pointer[readError] // the first one
 	for worker := range workers {
 		group.Go(func() error {
 			for extents := nextObject(); len(extents) > 0; extents = nextObject() {
 				// Backwards, because a read from the start of a compressed object gets no frame table,
 				// and has to guess its length.
 				for _, r := range slices.Backward(runsOf(extents)) {
-					payload, err := d.read(ctx, r, d.buffers[worker*runBytes:][:runBytes])
+					var payload []byte
+					err := d.width.do(ctx, func() (err error) {
+						if first := failed.Load(); first != nil {
+							return first
+						}
+						payload, err = d.read(ctx, r, d.buffers[worker*runBytes:][:runBytes])
+						return err
+					})
+					if unread, ok := errors.AsType[*readError](err); ok {
+						failed.CompareAndSwap(nil, unread)
+						return nil
+					}
 					if err == nil {
 						mu.Lock()
 						err = r.visit(payload, visit)
@@ -74,7 +89,10 @@ func (d *Disk) fetch(ctx context.Context, list []extent.Extent, visit visitor) e
 			return nil
 		})
 	}
-	return group.Wait()
+	if err := group.Wait(); err != nil || failed.Load() == nil {
+		return err
+	}
+	return failed.Load()
 }
 
 // run is adjacent frames of one object, and the extents whose payload they hold.

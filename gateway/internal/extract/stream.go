@@ -46,9 +46,10 @@ func (d *Disk) fillWindow(ctx context.Context) error {
 		w.data = make([]byte, min(windowBytes, d.Size()))
 	}
 	clear(w.data)
-	for before := d.done.Load(); ; d.done.Store(before) {
-		err := d.fetch(ctx, d.inWindow(), func(x extent.Extent, payload []byte) error {
+	for have := extent.NewMap(); ; {
+		err := d.fetch(ctx, slices.Collect(without(slices.Values(d.inWindow()), have)), func(x extent.Extent, payload []byte) error {
 			expand(w.data[int64(x.Start)*sector-w.start:][:x.Sectors*sector], x, payload)
+			have.Insert(x)
 			d.done.Add(int64(x.Sectors) * sector)
 			return nil
 		})
@@ -60,7 +61,7 @@ func (d *Disk) fillWindow(ctx context.Context) error {
 		if reloadErr != nil {
 			return reloadError(reloadErr)
 		}
-		if info.Generation != d.info.Generation {
+		if info.Generation != d.info.Generation { // its LSNs may stand for other writes
 			now.Clear()
 		}
 		if retry {
