@@ -13,6 +13,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 // MaxBytes bounds a file that Read accepts.
@@ -38,6 +39,13 @@ func Read(path string) ([]byte, error) { return ReadLimit(path, MaxBytes) }
 
 // ReadLimit is Read with another limit.
 func ReadLimit(path string, limit int64) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && interrupt.MayBlock(info.Mode()) {
+		return interrupt.Await(func() ([]byte, error) { return read(path, limit) })
+	}
+	return read(path, limit)
+}
+
+func read(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err

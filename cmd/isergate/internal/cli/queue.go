@@ -4,6 +4,7 @@ import (
 	"io"
 	"log/slog"
 
+	"github.com/isergate/isergate/internal/interrupt"
 	"github.com/isergate/isergate/internal/logqueue"
 )
 
@@ -15,8 +16,8 @@ func (c *Env) QueueOutput(format string, level slog.Leveler) (*slog.Logger, *log
 		}
 		return slog.NewTextHandler(w, &slog.HandlerOptions{Level: level})
 	}
-	queue := logqueue.ForLog(c.Stderr, handler)
-	c.Stdout, c.Stderr = logqueue.New(c.Stdout, nil), queue
+	queue := logqueue.ForLog(interrupt.Unwrap(c.Stderr), handler)
+	c.Stdout, c.Stderr = logqueue.New(interrupt.Unwrap(c.Stdout), nil), queue
 	return slog.New(handler(queue)), queue
 }
 

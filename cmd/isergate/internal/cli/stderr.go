@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/internal/errtext"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 const eraseLine = "\r\x1b[K"
@@ -66,7 +67,7 @@ func (c *Env) report(kind string, value any, text string) {
 // ShowLine replaces the updating line of a terminal; empty text removes it. It reports false, and
 // writes nothing, if standard error is not a terminal that can erase a line.
 func (c *Env) ShowLine(text string) bool {
-	f, ok := c.Stderr.(*os.File)
+	f, ok := interrupt.Unwrap(c.Stderr).(*os.File)
 	if !ok || os.Getenv("TERM") == "dumb" {
 		return false
 	}
@@ -77,7 +78,7 @@ func (c *Env) ShowLine(text string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.eraseLocked()
-	fmt.Fprint(f, fitLine(text, int(cmp.Or(window.Col, 80))-1))
+	fmt.Fprint(c.Stderr, fitLine(text, int(cmp.Or(window.Col, 80))-1))
 	c.lineShown = text != ""
 	return true
 }

@@ -2,13 +2,13 @@ package clustercmd
 
 import (
 	"context"
-	"io"
 	"os"
 
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 func clusterJoinCommand(c *cli.Env) *cobra.Command {
@@ -20,7 +20,7 @@ func clusterJoinCommand(c *cli.Env) *cobra.Command {
 		RunE: enters(c, "This node has joined.", func(ctx context.Context, node *api.Client, args []string) error {
 			token := args[0]
 			if token == "-" {
-				text, err := io.ReadAll(io.LimitReader(os.Stdin, 1<<20))
+				text, err := interrupt.ReadAll(os.Stdin, 1<<20)
 				if err != nil {
 					return err
 				}

@@ -54,6 +54,7 @@ func rootCommand(c *cli.Env) *cobra.Command {
 "isergate serve" runs the gateway; the other commands talk to a running one: the one that
 --api names, else one that runs in ./isergate-data, else the installed service, else a demo.`
 	completions(c, root)
+	root.SetOut(c.Stdout) // the completion commands keep the output that they find
 	root.InitDefaultCompletionCmd()
 	for _, cmd := range root.Commands() {
 		if cmd.Name() == "completion" {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 // Exit codes.
@@ -31,10 +32,12 @@ func Run(version string, args []string, stdout, stderr io.Writer) int {
 	go func() {
 		<-signals
 		cancel()
+		interrupt.Raise()
 		<-signals
 		os.Exit(exitFailed)
 	}()
 
+	stdout, stderr = interrupt.Writer(stdout), interrupt.Writer(stderr)
 	c := &cli.Env{Stdout: stdout, Stderr: stderr, Release: version}
 	root := rootCommand(c)
 	args = cli.JoinWait(root, args)

@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/textfile"
+	"github.com/isergate/isergate/internal/interrupt"
 	"github.com/isergate/isergate/internal/sitesetup"
 )
 
@@ -85,7 +86,10 @@ func readServerSecrets(args []string, stdin io.Reader) (s serverSecrets, err err
 	} else if args[0] != "-" {
 		return s, errors.New(`the only valid argument is "-", for standard input`)
 	}
-	text, err := io.ReadAll(io.LimitReader(stdin, 1<<20))
+	text, err := interrupt.ReadAll(stdin, 1<<20)
+	if err != nil {
+		return s, err
+	}
 	if i := bytes.Index(text, []byte("-----BEGIN")); i >= 0 {
 		text, s.authority = text[:i], text[i:]
 	}
@@ -95,7 +99,7 @@ func readServerSecrets(args []string, stdin io.Reader) (s serverSecrets, err err
 		return s, errors.New("standard input does not begin with an API token: pass another server's api.token, and then its authority.key")
 	}
 	s.token = []byte(words[0] + "\n")
-	return s, err
+	return s, nil
 }
 
 // files returns what a node with these secrets has on disk. Its own key is new too, because nodes may

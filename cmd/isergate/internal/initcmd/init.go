@@ -28,6 +28,7 @@ import (
 	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/textfile"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/interrupt"
 	"github.com/isergate/isergate/internal/sitesetup"
 )
 
@@ -330,7 +331,7 @@ func (s *setup) joinToken(stdin io.Reader) (string, error) {
 	if s.join != "-" {
 		return cli.CleanToken([]byte(s.join)), nil
 	}
-	text, err := io.ReadAll(io.LimitReader(stdin, 1<<20))
+	text, err := interrupt.ReadAll(stdin, 1<<20)
 	return cli.CleanToken(text), err
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 // pageLimit is more than any dump of a page that has at most 64 KiB.
@@ -45,14 +46,14 @@ Log page 36h has the same in parameters: 0000h acknowledge level, flush level, o
 	cmd.RunE = c.Does(func(_ context.Context, args []string) error {
 		in := io.Reader(os.Stdin)
 		if len(args) > 0 && args[0] != "-" {
-			file, err := os.Open(args[0])
+			file, err := interrupt.Open(args[0])
 			if err != nil {
 				return api.Errorf(api.CodeInvalid, "%w", err)
 			}
 			defer file.Close()
 			in = file
 		}
-		input, err := io.ReadAll(io.LimitReader(in, pageLimit))
+		input, err := interrupt.ReadAll(in, pageLimit)
 		if err != nil {
 			return err
 		}
