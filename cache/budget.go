@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -15,6 +16,8 @@ type budget struct {
 	used       int64
 	limit      int64
 	ceiling    int64         // a temporary lower limit, which a lone record may exceed; 0: none
+	share      int64         // to which the ceiling sinks, by half of what is released
+	quota      int64         // from which on a replica refuses records; 0: none
 	ramp       time.Duration // the longest delay of a writer, reached at the limit; 0: none
 	slowed     time.Time     // since when writers are slowed, once somebody looked; zero: they are not
 	fast       time.Time     // since when they would not be; zero: they would
@@ -47,7 +50,7 @@ const slowedQuiet = 30 * time.Second
 func (b *budget) slowedAt(now time.Time) time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch slow := b.ramp > 0 && (b.head != nil || float64(b.used) >= rampStart*float64(b.limit)); {
+	switch slow := b.ramp > 0 && (b.head != nil || float64(b.used) >= rampStart*float64(b.allowedLocked())); {
 	case slow && b.slowed.IsZero():
 		b.slowed, b.fast = now, time.Time{}
 	case slow:
@@ -165,8 +168,11 @@ func (b *budget) fitsLocked(n int64) bool {
 	return b.used+n <= b.limit && (b.ceiling == 0 || b.used == 0 || b.used+n <= b.ceiling)
 }
 
+// allowedLocked returns the lower of the limit and the ceiling.
+func (b *budget) allowedLocked() int64 { return min(b.limit, cmp.Or(b.ceiling, b.limit)) }
+
 func (b *budget) delayLocked() time.Duration {
-	f := (float64(b.used)/float64(b.limit) - rampStart) / (1 - rampStart)
+	f := (float64(b.used)/float64(b.allowedLocked()) - rampStart) / (1 - rampStart)
 	if f <= 0 {
 		return 0
 	}
@@ -187,12 +193,16 @@ func (b *budget) grantLocked() {
 func (b *budget) force(n int64) {
 	b.mu.Lock()
 	b.used += n
+	if b.ceiling > 0 { // the replica may become the owner
+		b.ceiling = max(b.ceiling, b.used)
+	}
 	b.mu.Unlock()
 }
 
 func (b *budget) release(n int64) {
 	b.mu.Lock()
 	b.used -= n
+	b.ceiling = max(b.share, b.ceiling-n/2)
 	b.grantLocked()
 	b.assertReturnedLocked()
 	b.mu.Unlock()
@@ -205,11 +215,33 @@ func (b *budget) setLimit(n int64) {
 	b.mu.Unlock()
 }
 
-func (b *budget) setCeiling(n int64) {
+// setCeiling limits the volume to a share, or with 0 lifts that. A volume that has more is not stopped
+// until it has uploaded the excess, which could take longer than hosts wait. It writes at half the
+// rate of its uploads instead.
+func (b *budget) setCeiling(share, quota int64) {
 	b.mu.Lock()
-	b.ceiling = n
+	defer b.mu.Unlock()
+	b.share, b.quota = share, quota
+	if share == 0 {
+		b.ceiling = 0
+	} else {
+		b.ceiling = max(share, cmp.Or(b.ceiling, b.used))
+	}
 	b.grantLocked()
-	b.mu.Unlock()
+}
+
+// overQuota reports whether the volume has a quota, and has used it.
+func (b *budget) overQuota() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.quota > 0 && b.used >= b.quota
+}
+
+// allowance returns the bytes taken, and how many may be taken now.
+func (b *budget) allowance() (used, allowed int64) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used, b.allowedLocked()
 }
 
 // atCeiling reports whether the ceiling is reached, or makes a writer wait.

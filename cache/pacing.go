@@ -31,7 +31,7 @@ type pacing struct {
 // spacing returns how long after the previous write the op is due; 0 if it is not paced.
 func (o *op) spacing() time.Duration {
 	v, charge := o.v, o.charge
-	used, limit, _ := v.budget.usage()
+	used, limit := v.budget.allowance()
 	if float64(used+charge) <= rampStart*float64(limit) || v.serving() != nil {
 		return 0
 	}

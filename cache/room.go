@@ -23,10 +23,16 @@ func (v *Volume) class() journal.Class {
 	if v.replicated {
 		c = journal.Shared
 	}
-	if used, _, _ := v.budget.usage(); used > 2*v.e.opt.MaxObjectBytes && v.e.open.Load() > 1 {
+	if v.heavy() {
 		c |= journal.Heavy
 	}
 	return c
+}
+
+// heavy reports whether the volume has so much dirty data that it must leave room to the others.
+func (v *Volume) heavy() bool {
+	used, _, _ := v.budget.usage()
+	return used > 2*v.e.opt.MaxObjectBytes && v.e.open.Load() > 1
 }
 
 func roundUp(n, to int64) int64 { return (n + to - 1) / to * to }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -28,11 +29,14 @@ const (
 
 // spiller keeps a volume that cannot upload or follow from taking the journal of its neighbours.
 // It decides when the journal moves such a volume's records to spill files, and bounds how much
-// the volume may add. Engine.reclaiming guards it.
+// the volume may add (spill_limit.go). Engine.reclaiming guards it.
 type spiller struct {
 	e *Engine
 
 	waiting sync.Map // has a *Volume for each command that waits for room. Safe for concurrent use
+
+	crowded   atomic.Pointer[time.Time] // when another node's record last found the journal crowded
+	exhausted atomic.Bool               // the journal is nearly used up, and the disk cannot take a spill file
 
 	gen   uint64     // the oldest segment of a nearly full journal, ...
 	since time.Time  // ... from when it was found held, ...
@@ -41,7 +45,8 @@ type spiller struct {
 	asked uint64 // owners were asked to upload the segments below this one
 
 	announced map[uuid.UUID]bool // volumes with spilled records; true once they were limited too
-	limited   []*Volume          // whose budgets have a ceiling
+	lagging   map[*Volume]lag    // as of the last call of limit
+	limited   bool               // their budgets have a ceiling
 }
 
 // errSpillSoon means that a segment is spilled after spillAfter, unless it is free by then.
@@ -55,9 +60,31 @@ func (s *spiller) wantsRoom(v *Volume) (done func()) {
 	return func() { s.waiting.Delete(command) }
 }
 
+// makeRoomFor is told of each record that replica v receives. A replica cannot slow the writer, so it
+// has records spilled before the journal is full. Heavy writers stop at 13/16 of their own journal.
+// This one therefore gets fuller only if it is smaller, holds other volumes, or has spilled less.
+func (s *spiller) makeRoomFor(v *Volume, payload int64) {
+	if used, capacity := s.e.journal.Usage(); used+payload <= capacity/6*5 {
+		return
+	}
+	if s.crowdedWithin(spillAfter/4) || v.blocked() != "" {
+		return
+	}
+	s.crowded.Store(new(time.Now()))
+	s.e.space.wake()
+}
+
+func (s *spiller) crowdedWithin(d time.Duration) bool {
+	at := s.crowded.Load()
+	return at != nil && time.Since(*at) < d
+}
+
 // starves reports whether a volume needs journal space that the records of blockers take. Volumes
-// that share the blockers' bucket outage do not count: the journal's size bounds their backlog.
+// that share the blockers' bucket outage do not count: their owner's journal bounds their backlog.
 func (s *spiller) starves(blockers []holder) bool {
+	if s.crowdedWithin(activeFor) {
+		return true
+	}
 	blocks, waits := map[*Volume]bool{}, map[*Volume]bool{}
 	shared := blockers[0].outlet()
 	for _, h := range blockers {
@@ -257,52 +284,3 @@ func (s *spiller) announce(held []holder) {
 func (s *spiller) event(severity, kind string, id uuid.UUID, text string) {
 	s.e.opt.Events(Event{Time: time.Now(), Severity: severity, Type: kind, Volume: id, Text: text})
 }
-
-// limit bounds the spill files. Once the lagging volumes together have as much dirty data as the
-// journal holds, or as half of the available disk space, each may only have an equal share.
-func (s *spiller) limit() {
-	j := s.e.journal
-	for id := range s.announced {
-		if !j.Spilled(id) {
-			delete(s.announced, id)
-			s.event("info", "journal_spill_ended", id, "the spill files no longer hold records of the volume")
-		}
-	}
-	var lagging []*Volume
-	var dirty, room int64
-	if spilled := j.SpillBytes(); spilled > 0 {
-		for _, v := range s.e.all() {
-			if !j.Spilled(v.id) && !v.cutOff() {
-				continue
-			}
-			used, _, _ := v.budget.usage()
-			lagging, dirty = append(lagging, v), dirty+used
-		}
-		room = s.e.opt.JournalBytes
-		if spare, err := j.SpillRoom(); err == nil {
-			room = min(room, spilled/2+spare/2)
-		}
-	}
-	if dirty < room {
-		lagging = nil
-	}
-	for _, v := range s.limited {
-		if !slices.Contains(lagging, v) {
-			v.budget.setCeiling(0)
-		}
-	}
-	s.limited = lagging
-	for _, v := range lagging {
-		share := max(1, room/int64(len(lagging)))
-		v.budget.setCeiling(share)
-		if told, known := s.announced[v.id]; known && !told && v.budget.atCeiling() {
-			s.announced[v.id] = true
-			s.event("error", "journal_spill_full", v.id, fmt.Sprintf(
-				"volumes that cannot upload have %d MiB of dirty data, so each is limited to %d MiB and its writes block: %s",
-				dirty>>20, share>>20, holder{id: v.id, v: v}.cause()))
-		}
-	}
-}
-
-// errSpillFull refuses another node's record for a volume that has used its share of the spill files.
-var errSpillFull = fmt.Errorf("the replica has too much data that is not in the bucket yet: %w", ErrBusy)

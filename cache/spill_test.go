@@ -440,7 +440,7 @@ func TestReplicaThatCannotFollow(t *testing.T) {
 				}
 				for range 30 {
 					succeed(t, f.receive(t.Context(), 1<<17))
-					if time.Sleep(r.e.opt.UnmetAfter); v.budget.atCeiling() {
+					if time.Sleep(r.e.opt.UnmetAfter); v.budget.overQuota() {
 						break
 					}
 				}

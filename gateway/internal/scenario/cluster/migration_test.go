@@ -1,0 +1,119 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/meta"
+	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/config"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/objectstore"
+)
+
+// Sixteen disks with three owners are copied in faster than they are uploaded, until their dirty data
+// exceeds a journal.
+func TestMigrationsKeepAllCopies(t *testing.T) {
+	for name, c := range map[string]struct {
+		journal   units.Size // of the first two nodes; the third has 128 MiB
+		perObject time.Duration
+	}{
+		"equal journals at 30 Mbit/s":    {128 * units.MiB, 280 * time.Millisecond},
+		"a smaller journal at 12 Mbit/s": {256 * units.MiB, 700 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			RunWorld(t, 1, func(w *SimWorld) {
+				bucket := w.NewBucket("first")
+				s := w.NewSite("a", SiteOptions{Bucket: bucket, Nodes: 3, Configure: func(cfg *config.Config) {
+					cfg.Cache.Object = units.MiB
+					if cfg.Name != "a3" {
+						cfg.Cache.Journal = c.journal
+					}
+				}})
+				uplink := make(chan struct{}, 1)
+				migrate(w.T, s, 16, 12<<20, func(op objectstore.Op, key string) error {
+					if op == objectstore.OpPut && strings.Contains(key, "/log/") {
+						uplink <- struct{}{}
+						time.Sleep(c.perObject)
+						<-uplink
+					}
+					return nil
+				})
+			})
+		})
+	}
+}
+
+// migrate fills new volumes at once over a link, and checks their copies until all is uploaded.
+func migrate(t *testing.T, site *WorldSite, disks int, size int64, link func(objectstore.Op, string) error) {
+	s, complete := PlacedSite{WorldSite: site}, meta.Redundancy{Volumes: disks}
+	for i := range disks {
+		NoError(t, ErrorOf(s.Client().CreateVolume(t.Context(), api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: size})))
+	}
+	s.Await("all volumes have three copies", func() bool { return s.State().Redundancy() == complete })
+	for i := range disks {
+		NoError(t, s.Client().MoveVolume(t.Context(), fmt.Sprint("v", i), api.MoveVolume{Node: s.Nodes[i%3].Cfg.Cluster.Listen, TimeoutSeconds: 60}))
+	}
+	time.Sleep(5 * time.Second)
+	site.Link(site.Options.Bucket).Intercept(link)
+	defer site.Link(site.Options.Bucket).Heal()
+
+	var copies sync.WaitGroup
+	var done atomic.Int64
+	defer copies.Wait()
+	for i := range disks {
+		v, err := ChurnSite{WorldSite: site, T: t}.Engine(fmt.Sprint("v", i))
+		NoError(t, err)
+		copies.Go(func() {
+			defer done.Add(1)
+			if err := copyIn(t, v, size); err != nil {
+				t.Errorf("volume v%d: %v", i, err)
+			}
+		})
+	}
+	spilled := false
+	for began := time.Now(); done.Load() < int64(disks); time.Sleep(100 * time.Millisecond) {
+		if r := s.State().Redundancy(); r != complete || time.Since(began) > 10*time.Minute {
+			t.Fatalf("after %v: %+v, with the problems %s", time.Since(began), r, s.Problems())
+		}
+	}
+	for _, e := range s.Nodes[2].Gateway().Parts.Events.All() {
+		spilled = spilled || e.Type == "journal_spilled"
+	}
+	if logs := site.W.Logs(); !spilled || strings.Contains(logs, "record rejected") {
+		t.Errorf("want spill files (%t), and no rejected record:\n%s", spilled, logs)
+	}
+}
+
+// copyIn writes a whole volume, and waits for its upload. Like a host, it repeats a write that is busy.
+func copyIn(t *testing.T, v *cache.Volume, size int64) error {
+	const step = 256 << 10
+	for off := int64(0); off < size && !t.Failed(); time.Sleep(10 * time.Millisecond) {
+		l, err := v.Reserve(t.Context(), off, step)
+		if errors.Is(err, cache.ErrBusy) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		for _, b := range l.Buffers() {
+			for i := 0; i < len(b); i += 512 {
+				b[i] = 1
+			}
+		}
+		if err := l.Commit(t.Context(), true); err != nil {
+			return err
+		}
+		off += step
+	}
+	for v.Status().DirtyBytes > 0 && !t.Failed() {
+		time.Sleep(time.Second)
+	}
+	return nil
+}
