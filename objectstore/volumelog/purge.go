@@ -85,6 +85,22 @@ func readTombstone(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*to
 	return t, nil
 }
 
+// readBegunPurge returns the tombstone that closes the log, or nil if there is no readable one.
+func readBegunPurge(ctx context.Context, b objectstore.Bucket, id uuid.UUID) (*tombstone, error) {
+	last, err := (&walker{b: b, id: id}).highestEpoch(ctx)
+	if last == 0 || err != nil {
+		return nil, err
+	}
+	t := new(tombstone)
+	switch err := readRecord(ctx, b, LogKey(id, Position{Epoch: last}), magicTombstone, t); {
+	case unreadable(err), err == nil && t.Volume != id:
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return t, nil
+}
+
 // checkTombstone returns ErrPurged if a purge may have deleted objects of the volume.
 func (w *walker) checkTombstone(ctx context.Context) error {
 	t, err := readTombstone(ctx, w.b, w.id)

@@ -274,10 +274,13 @@ func (b *Pair) checkNotRestored(ctx context.Context, id uuid.UUID) error {
 func (b *Pair) checkPurgedAsInSource(ctx context.Context, id uuid.UUID) error {
 	to := steady(b.To)
 	there, err := readTombstone(ctx, to, id)
+	if there == nil && err == nil {
+		there, err = readBegunPurge(ctx, to, id)
+	}
 	if err != nil {
 		return err
 	}
-	if there != nil { // otherwise the purge has only begun, and the fences alone decide
+	if there != nil { // otherwise the fences alone decide
 		if t, err := readTombstone(ctx, steady(b.From), id); err != nil || t != nil && t.Node == there.Node {
 			return err
 		}
