@@ -122,3 +122,14 @@ func protected(verb string) state {
 		return api.ErrProtected(verb, v.Name)
 	}
 }
+
+// IsLeftover reports whether a volume holds nothing that a recovery needs, because it is being purged
+// or has never held a whole disk. Commands on the whole site leave it out instead of waiting for it.
+func IsLeftover(v *catalog.Volume) bool {
+	return v.InFirstImport() || v.Deleting != nil && v.Deleting.Purge
+}
+
+// LostBucketAdvice names the deletion that needs no bucket.
+func LostBucketAdvice(name string) string {
+	return `if its bucket is lost for good, run "isergate volume delete ` + name + ` --lost"`
+}

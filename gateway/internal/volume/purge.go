@@ -92,5 +92,5 @@ func (v *Volume) purgeFailure(d *deletion, err error) (abort bool, _ error) {
 	case d.begun || v.tombstoned || errors.Is(err, volumelog.ErrPurgeIncomplete):
 		return false, api.Errorf(api.CodeUnavailable, "volume %s is not deleted yet: %w: the gateway keeps retrying; to abandon its objects, delete it with --lost and without --purge", v.Name(), err)
 	}
-	return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w", v.Name(), buckets.Advised(err))
+	return true, api.Errorf(api.CodeUnavailable, "volume %s was not deleted: %w; %s", v.Name(), buckets.Advised(err), rules.LostBucketAdvice(v.Name()))
 }

@@ -90,8 +90,8 @@ func deleteVolume(ctx context.Context, c *cli.Env, node *api.Client, name string
 		return trashVolume(ctx, node, v, r)
 	}
 	defer cmdshared.VolumeProgress(ctx, c, node, "delete", name)()
-	outcome := deleted(name, v, r.Purge)
-	if r.Lost && !r.Purge && v.State != "fenced" {
+	outcome := deleted(name, v, r)
+	if r.Lost && !r.Purge && v.State != "fenced" && !inFirstImport(v) {
 		outcome += " Discarded " + v.Discarded() + "."
 	}
 	if recorded := !r.Purge && !r.Lost && v.State == "available" && v.BucketDownSince == nil; recorded {
@@ -104,16 +104,27 @@ func deleteVolume(ctx context.Context, c *cli.Env, node *api.Client, name string
 }
 
 // deleted says what became of a volume that was v before.
-func deleted(name string, v api.Volume, purge bool) string {
+func deleted(name string, v api.Volume, r api.DeleteVolume) string {
+	mayBePurged := inFirstImport(v) || v.State == "deleting"
 	switch {
-	case purge && v.Snapshots.Clones > 0:
+	case mayBePurged && r.Lost && !r.Purge: // the gateway gives up a purge that fails
+		return fmt.Sprintf(`Volume %s deleted. Its objects may remain in its bucket, if that still exists: see "isergate bucket inspect".`, name)
+	case r.Purge && v.Snapshots.Clones > 0:
 		return fmt.Sprintf("Volume %s deleted. The bucket keeps what its clones need, until they are purged or flattened.", name)
-	case purge, v.State == "importing":
+	case r.Purge, inFirstImport(v):
 		return fmt.Sprintf("Volume %s deleted and its objects purged.", name)
+	case mayBePurged:
+		return fmt.Sprintf("Volume %s deleted. If its earlier deletion was a purge, that has finished too.", name)
 	case v.State == "fenced" && v.DirtyBytes > 0:
 		return fmt.Sprintf("Volume %s deleted here; the bucket keeps the newer owner's data. %s that only this node's journal held are lost.", name, view.Size(v.DirtyBytes))
 	case v.BucketDownSince != nil:
 		return fmt.Sprintf("Volume %s deleted. Its bucket was unreachable; if that is lost, only what a mirror or copy has remains.", name)
 	}
 	return fmt.Sprintf("Volume %s deleted; the bucket keeps it.", name)
+}
+
+// inFirstImport reports whether a volume has never held a whole disk, so that deleting it purges it.
+// Older gateways do not report UnfinishedImport.
+func inFirstImport(v api.Volume) bool {
+	return v.UnfinishedImport != nil || v.State == "importing" && (v.Import == nil || v.Import.Snapshot == "")
 }

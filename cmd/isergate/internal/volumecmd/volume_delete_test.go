@@ -25,8 +25,28 @@ func TestDeletionTellsLoss(t *testing.T) {
 		{api.Volume{State: "fenced", DirtyBytes: 4096}, false, "Volume v deleted here; the bucket keeps the newer owner's data. 4 KiB that only this node's journal held are lost."},
 		{api.Volume{State: "fenced", DirtyBytes: 4096}, true, "Volume v deleted and its objects purged."},
 	} {
-		if text := deleted("v", c.v, c.purge); text != c.text {
+		if text := deleted("v", c.v, api.DeleteVolume{Purge: c.purge}); text != c.text {
 			t.Errorf("%q, want %q", text, c.text)
+		}
+	}
+}
+
+func TestDeletionClaimsOnlyACertainPurge(t *testing.T) {
+	first := api.Volume{State: "importing", UnfinishedImport: &api.UnfinishedImport{}}
+	for _, c := range []struct {
+		v    api.Volume
+		lost bool
+		text string
+	}{
+		{first, false, "its objects purged"},
+		{first, true, "may remain"},
+		{api.Volume{State: "importing"}, true, "may remain"},
+		{api.Volume{State: "deleting"}, true, "may remain"},
+		{api.Volume{State: "deleting"}, false, "If its earlier deletion was a purge"},
+		{api.Volume{State: "importing", Import: &api.VolumeImport{Snapshot: "import-1", Unfinished: true}}, false, "the bucket keeps it"},
+	} {
+		if text := deleted("v", c.v, api.DeleteVolume{Lost: c.lost}); !strings.Contains(text, c.text) {
+			t.Errorf("%+v: %q lacks %q", c, text, c.text)
 		}
 	}
 }
