@@ -195,7 +195,9 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 				break
 			}
 		}
-		if err != nil {
+		if errors.Is(err, volumelog.ErrPurged) {
+			out.Volumes[i].Error = err.Error() + "; a rebuild leaves it out"
+		} else if err != nil {
 			out.Volumes[i].Error = buckets.Advised(buckets.Refusal(v.ID, err)).Error()
 		}
 	})
@@ -217,7 +219,8 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 				continue
 			}
 			out.Obstacles = append(out.Obstacles, fmt.Sprintf(`the site's record is older than volume %s, so a rebuild would lack `+
-				`its hosts and other recent changes: run "isergate recovery check" at the site`, v.Name))
+				`its hosts and other recent changes: run "isergate recovery check" at the site; if its restore there was interrupted, `+
+				`run: isergate volume restore --from %s --volume %s`, v.Name, buckets.Quote(b.URL()), v.ID))
 		}
 		out.Warnings = append(out.Warnings, unknown...)
 	}
@@ -228,7 +231,9 @@ func (d *Drill) examine(ctx context.Context, b objectstore.Bucket, ring *volumel
 // unrecorded returns the volumes that show a record to be outdated, and whether the site has replaced
 // it meanwhile.
 func unrecorded(ctx context.Context, b objectstore.Bucket, ring *volumelog.KeyRing, r *standby.Record) (missing []standby.Volume, replaced bool, err error) {
-	if missing, err = r.Unrecorded(ctx, b, nil); len(missing) == 0 {
+	missing, err = r.Unrecorded(ctx, b, nil)
+	missing = slices.DeleteFunc(missing, func(v standby.Volume) bool { return v.FirstImport }) // no record lists one
+	if len(missing) == 0 {
 		return nil, false, err
 	}
 	if err := backoff.Sleep(ctx, drillRecordWait); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/masterkey"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/objectstore"
@@ -166,6 +167,9 @@ func InspectBucketAt(ctx context.Context, url string, at time.Time, verify bool,
 			if errors.Is(o, volumelog.ErrCopyUnfinished) {
 				b.Error = buckets.ErrIncompleteCopy.Error()
 			}
+		}
+		if len(v.Obstacles) == 1 && errors.Is(v.Obstacles[0], volumelog.ErrImportUnfinished) {
+			b.Importing = v.LSN == 0 || importpass.NeverWhole(volumelog.Disk{Incomplete: true}, v.Snapshots)
 		}
 		out = append(out, b)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"syscall"
@@ -28,7 +27,9 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/scrape"
+	"github.com/isergate/isergate/gateway/internal/seam"
 	"github.com/isergate/isergate/gateway/internal/sitesettings"
+	"github.com/isergate/isergate/internal/network"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -91,8 +92,8 @@ type RecoveredVolume struct {
 }
 
 // openStopped returns a node of a cluster of which nothing runs, to look at what it holds. Call releaseStopped.
-func openStopped(o Options) (*Node, error) {
-	n := &Node{cfg: o.Config, log: o.Logger, events: events.New(o.Logger), registry: scrape.NewRegistry()}
+func openStopped(m seam.Machine, o Options) (*Node, error) {
+	n := &Node{machine: m, cfg: o.Config, log: o.Logger, events: events.New(o.Logger), registry: scrape.NewRegistry()}
 	_, err := disks.Check(&n.cfg)
 	if err == nil || errors.Is(err, os.ErrPermission) {
 		err = cmp.Or(ownDir(n.cfg.DataDir), err)
@@ -141,7 +142,7 @@ func (n *Node) releaseStopped() error { return errors.Join(n.catalog.Close(), n.
 
 // ReadRemains returns what a node of a cluster holds. Its gateway does not run, and nothing is changed.
 func ReadRemains(ctx context.Context, o Options) (r Remains, err error) {
-	n, err := openStopped(o)
+	n, err := openStopped(seam.Machine{}, o)
 	if err != nil {
 		return r, err
 	}
@@ -185,7 +186,11 @@ func (n *Node) remains(ctx context.Context, left *cluster.Remains) (Remains, err
 // RecoverCluster has a node whose gateway does not run go on as a cluster of its own, after a majority of the voters was lost for good. Others are nodes that are left too. Unless
 // do is set nothing is changed: it returns what would be done.
 func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (out Recovery, err error) {
-	n, err := openStopped(o)
+	return recoverOn(ctx, seam.Machine{}, o, others, do)
+}
+
+func recoverOn(ctx context.Context, m seam.Machine, o Options, others []Remains, do bool) (out Recovery, err error) {
+	n, err := openStopped(m, o)
 	if err != nil {
 		return out, err
 	}
@@ -223,8 +228,12 @@ func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (
 		n.log.Error("cannot read the stored keys of mirrors; using this command's own credentials", "err", err)
 	}
 	site := catalog.State{Mirrors: mirrors}
-	there, err := allStored(ctx, s.Volumes, func(url string) objectstore.Options {
-		return objectstore.Options{Credentials: buckets.Credentials(site.MirrorAt(url)), Keys: n.settings}
+	open := openPresent
+	if m.OpenBucket != nil {
+		open = m.OpenBucket
+	}
+	there, err := allStored(ctx, s.Volumes, func(ctx context.Context, url string) (objectstore.Bucket, error) {
+		return open(ctx, url, objectstore.Options{Credentials: buckets.Credentials(site.MirrorAt(url)), Keys: n.settings})
 	})
 	if err != nil {
 		return out, err
@@ -232,6 +241,9 @@ func RecoverCluster(ctx context.Context, o Options, others []Remains, do bool) (
 	for i, v := range s.Volumes {
 		heir, volume := inherit(all, s.Configuration(v.ID), how.Lost, &there[i])
 		volume.Name, volume.ID = v.Name, v.ID
+		if errors.Is(there[i].Err, errLeftoverUnread) {
+			volume.Waits = fmt.Sprintf("Its import or purge is unfinished, and its bucket cannot be read. Once the cluster is serving, run: isergate volume delete %s --lost", v.Name)
+		}
 		out.Volumes = append(out.Volumes, volume)
 		if heir.Node != uuid.Nil {
 			how.Heirs = append(how.Heirs, heir)
@@ -303,7 +315,7 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 		if x.ID == left.Node || x.State == meta.Gone {
 			return
 		}
-		if c, err := new(net.Dialer).DialContext(ctx, "tcp", x.Address); err == nil {
+		if c, err := network.At(x.Address).DialContext(ctx, "tcp", x.Address); err == nil {
 			_ = c.Close()
 			errs[i] = api.Errorf(api.CodeConflict, "node %s is still running at %s: if it can form a quorum with other nodes, start them; otherwise stop it and pass its file (\"isergate cluster recover --save FILE\" there)", x.ID, x.Address)
 		}
@@ -311,8 +323,27 @@ func noneRuns(ctx context.Context, left *cluster.Remains) error {
 	return errors.Join(errs...)
 }
 
+// bucketOpener opens a bucket with the site's credentials.
+type bucketOpener func(ctx context.Context, url string) (objectstore.Bucket, error)
+
+// openPresent opens a bucket, but creates no missing directory.
+func openPresent(ctx context.Context, url string, o objectstore.Options) (objectstore.Bucket, error) {
+	location, err := objectstore.ParseURL(url)
+	if err == nil {
+		err = buckets.CheckExists(location)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return objectstore.Open(ctx, url, o)
+}
+
+// errLeftoverUnread marks a first import or a purge whose bucket cannot be read. It may have stayed in
+// a bucket that the site has left, and must not keep the other volumes from being recovered.
+var errLeftoverUnread = errors.New("the bucket of an unfinished import or purge cannot be read")
+
 // allStored calls stored for each volume, several at a time.
-func allStored(ctx context.Context, volumes []*meta.Volume, options func(url string) objectstore.Options) (all []volumelog.VolumeInfo, err error) {
+func allStored(ctx context.Context, volumes []*meta.Volume, open bucketOpener) (all []volumelog.VolumeInfo, err error) {
 	opened := map[string]objectstore.Bucket{}
 	defer func() {
 		for _, b := range opened {
@@ -324,7 +355,7 @@ func allStored(ctx context.Context, volumes []*meta.Volume, options func(url str
 	for i, v := range volumes { // the first volume of each bucket opens it
 		if opened[v.Bucket] != nil {
 			rest = append(rest, i)
-		} else if all[i], err = stored(ctx, opened, v, options(v.Bucket)); err != nil {
+		} else if all[i], err = stored(ctx, opened, v, open); err != nil {
 			return nil, err
 		}
 	}
@@ -332,7 +363,7 @@ func allStored(ctx context.Context, volumes []*meta.Volume, options func(url str
 	g.SetLimit(16)
 	for _, i := range rest {
 		g.Go(func() (err error) {
-			all[i], err = stored(ctx, opened, volumes[i], options(volumes[i].Bucket))
+			all[i], err = stored(ctx, opened, volumes[i], open)
 			return err
 		})
 	}
@@ -340,20 +371,19 @@ func allStored(ctx context.Context, volumes []*meta.Volume, options func(url str
 }
 
 // stored returns what a volume's bucket tells, as far as it can be read; the zero value if it holds nothing of it. Buckets that were opened are kept.
-func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume, o objectstore.Options) (volumelog.VolumeInfo, error) {
+func stored(ctx context.Context, opened map[string]objectstore.Bucket, v *meta.Volume, open bucketOpener) (volumelog.VolumeInfo, error) {
 	fail := func(err error) (volumelog.VolumeInfo, error) {
-		return volumelog.VolumeInfo{}, fmt.Errorf("volume %s: cannot determine the last write in its bucket: %w", v.Name, buckets.Advised(err))
+		leftover := v.Importer != uuid.Nil || v.Deleting != nil && v.Deleting.Purge
+		if leftover && ctx.Err() == nil {
+			return volumelog.VolumeInfo{Err: errLeftoverUnread}, nil
+		}
+		return volumelog.VolumeInfo{}, fmt.Errorf(`volume %s: cannot determine the last write in its bucket: %w; `+
+			`if that bucket is lost for good, run "isergate recovery rebuild" on a mirror instead`, v.Name, buckets.Advised(err))
 	}
 	b := opened[v.Bucket]
 	if b == nil {
-		location, err := objectstore.ParseURL(v.Bucket)
-		if err == nil {
-			err = buckets.CheckExists(location)
-		}
-		if err == nil {
-			b, err = objectstore.Open(ctx, v.Bucket, o)
-		}
-		if err != nil {
+		var err error
+		if b, err = open(ctx, v.Bucket); err != nil {
 			return fail(err)
 		}
 		opened[v.Bucket] = b
@@ -415,7 +445,7 @@ func inherit(all []Remains, c *meta.Configuration, lost []uuid.UUID, there *volu
 
 // LeaveCluster has a node whose gateway does not run forget its cluster, so that it can join one as the same node, with the copies of volumes that it holds. It returns where the rest is kept: see cluster.Leave.
 func LeaveCluster(o Options) (kept string, err error) {
-	n, err := openStopped(o)
+	n, err := openStopped(seam.Machine{}, o)
 	if err != nil {
 		return "", err
 	}

@@ -71,7 +71,7 @@ func TestHeirOfDamagedBucket(t *testing.T) {
 	}
 	defer b.Close()
 	buckets := map[string]objectstore.Bucket{v.Bucket: b}
-	if there, err := stored(t.Context(), buckets, v, objectstore.Options{}); err != nil || there.Epoch != 0 {
+	if there, err := stored(t.Context(), buckets, v, nil); err != nil || there.Epoch != 0 {
 		t.Fatalf("an empty bucket: %+v, %v", there, err)
 	}
 	want := volumelog.Want{Epoch: 3, Generation: 1, Writer: volumelog.NewIdentity(uuid.New()), Attributes: volumelog.Attributes{Name: "v", SizeBytes: 1 << 20, BlockSize: 4096}}
@@ -81,7 +81,7 @@ func TestHeirOfDamagedBucket(t *testing.T) {
 	if err := b.PutIfAbsent(t.Context(), volumelog.LogKey(v.ID, volumelog.Position{Epoch: 3, Seq: 1}), make([]byte, volumelog.HeaderBlock)); err != nil {
 		t.Fatal(err)
 	}
-	there, err := stored(t.Context(), buckets, v, objectstore.Options{})
+	there, err := stored(t.Context(), buckets, v, nil)
 	if err != nil {
 		t.Fatal(err) // the other volumes go on
 	}

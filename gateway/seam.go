@@ -27,6 +27,9 @@ func init() {
 			Unready: n.unready, Unhealthy: n.unhealthy, RemoteHandler: sync.OnceValue(n.servers.remoteHandler), Principal: n.servers.principal,
 		}, nil
 	}
+	seam.Recover = func(ctx context.Context, m seam.Machine, o any) (any, error) {
+		return recoverOn(ctx, m, o.(Options), nil, true)
+	}
 	seam.Examine = func(ctx context.Context, b objectstore.Bucket, k *volumelog.KeyRing, r *standby.Record) any {
 		return new(Drill).examine(ctx, b, k, r)
 	}

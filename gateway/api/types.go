@@ -586,6 +586,8 @@ type BucketVolume struct {
 	Purging bool `json:"purging"` // a purge has begun and has objects left to delete; it cannot be restored
 
 	Obstacles []string `json:"obstacles,omitempty"` // why a restore would fail
+	// Importing means that the volume's first import is unfinished, and that there is no other obstacle.
+	Importing bool `json:"importing,omitempty"`
 
 	// Holds is what its log records against a purge: "protected", "retained_snapshots" and "purge_after".
 	Holds []string `json:"holds,omitempty"`

@@ -67,8 +67,8 @@ func (m *move) run(ctx context.Context, step string) error {
 	if !m.unchanged(&state) {
 		return errChanged
 	}
-	if state.VolumeByID(m.id).InFirstImport() { // the record of its end could go to the old bucket
-		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished, or delete the volume")
+	if state.VolumeByID(m.id).InFirstImport() { // only an older node asks; the record of its end could go to the old bucket
+		return api.Errorf(api.CodeConflict, "the volume is being imported: retry when that has finished, or delete the volume, with --lost if its bucket is lost")
 	}
 	if m.engine != nil && m.engine.Status().State == cache.StateFenced {
 		return api.Errorf(api.CodeConflict, "the volume is fenced by a newer owner: delete it here first")

@@ -20,6 +20,8 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -35,6 +37,8 @@ const (
 
 // oldBucketTimeout is how long the old bucket may take to respond before it counts as unreachable.
 const oldBucketTimeout = 5 * time.Second
+
+var errUnused = errors.New("no volume uses bucket")
 
 // Service implements api.BucketService for one node, alone or in a cluster.
 type Service struct {
@@ -55,7 +59,20 @@ type Service struct {
 
 // RepointBucket implements api.BucketService. It switches no volume before all are verified.
 func (s *Service) RepointBucket(ctx context.Context, r api.RepointBucket) (api.Repointed, error) {
-	return s.repoint(ctx, api.RepointStep{RepointBucket: r})
+	if err := normalize(&r); err != nil {
+		return api.Repointed{}, err
+	}
+	out, err := s.repoint(ctx, api.RepointStep{RepointBucket: r})
+	onlyLeftovers := errors.Is(err, errUnused) && len(s.leftoversIn(r.From)) > 0
+	if err != nil && !onlyLeftovers {
+		return out, err
+	}
+	left := s.describeLeftovers(ctx, r)
+	if onlyLeftovers && len(s.volumesIn(r.To)) == 0 { // nothing has shown that the URL is right
+		return api.Repointed{}, api.Errorf(api.CodeConflict, "nothing was switched:%s", units.Lines(left))
+	}
+	out.Warnings = append(out.Warnings, left...)
+	return out, nil
 }
 
 // repoint sends r to the nodes, with each step in turn.
@@ -78,7 +95,7 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	}
 	if len(volumes) == 0 { // an earlier run may have switched them all
 		if others.report(&c.out); len(c.out.Copied)+len(c.out.Warnings) == 0 && !r.Mirror {
-			return api.Repointed{}, api.Errorf(api.CodeNotFound, "no volume uses bucket %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", r.From)
+			return c.out, api.Errorf(api.CodeNotFound, "%w %s: \"isergate status\" lists the buckets in use, and \"isergate bucket copy\" copies deleted volumes", errUnused, r.From)
 		}
 		return c.out, nil
 	}
@@ -102,9 +119,9 @@ func (s *Service) repoint(ctx context.Context, r api.RepointStep) (api.Repointed
 	return c.out, c.reportDiverged()
 }
 
-// volumesIn returns the movable volumes of a bucket, oldest first.
+// volumesIn returns the volumes of a bucket without its leftovers, oldest first.
 func (s *Service) volumesIn(bucket string) []catalog.Volume {
-	volumes := slices.DeleteFunc(slices.Clone(s.Catalog.State().Volumes), func(v catalog.Volume) bool { return !movable(&v, bucket) })
+	volumes := slices.DeleteFunc(slices.Clone(s.Catalog.State().Volumes), func(v catalog.Volume) bool { return v.Bucket != bucket || rules.IsLeftover(&v) })
 	slices.SortStableFunc(volumes, func(a, b catalog.Volume) int { return a.Created.Compare(b.Created) })
 	return volumes
 }

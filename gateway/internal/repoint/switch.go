@@ -44,12 +44,20 @@ func (s *Service) Switch(ctx context.Context, from, to string, allowLoss bool, s
 	if err == nil || errors.Is(err, ErrLeftBehind) {
 		err = cmp.Or(switched(), err)
 	}
-	if err != nil || len(s.volumesIn(from)) == 0 {
+	if err != nil {
 		return out, err
 	}
-	late, err := s.repoint(ctx, r) // they were created meanwhile
-	add(&out, late)
-	return out, err
+	if len(s.volumesIn(from)) > 0 { // they were created meanwhile
+		late, err := s.repoint(ctx, r)
+		if add(&out, late); err != nil {
+			return out, err
+		}
+	}
+	if r.SourceLost {
+		out.Warnings = append(out.Warnings, s.abandonImports(ctx, r.RepointBucket)...)
+	}
+	out.Warnings = append(out.Warnings, s.describeLeftovers(ctx, r.RepointBucket)...)
+	return out, nil
 }
 
 // holdMirror lets the mirror at the new URL finish its queue, and then keeps it off the volume.

@@ -21,7 +21,7 @@ func AwaitsCommit(entry *catalog.Volume) bool {
 	return InPlainImport(entry) && !entry.Import.Unfinished()
 }
 
-// YieldsName reports whether a volume is discarded when another one asks for its name.
+// YieldsName reports whether a volume gives up its name when another one asks for it.
 func YieldsName(entry *catalog.Volume) bool {
 	return InPlainImport(entry) && !entry.Import.Interrupted.IsZero()
 }

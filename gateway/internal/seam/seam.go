@@ -72,6 +72,8 @@ type Parts struct {
 var (
 	// Start takes gateway.Options, and returns a *gateway.Node.
 	Start func(ctx context.Context, m Machine, options any) (node any, _ *Parts, _ error)
+	// Recover takes gateway.Options, recovers the cluster from that node alone, and returns a gateway.Recovery.
+	Recover func(ctx context.Context, m Machine, options any) (any, error)
 	// Examine runs a recovery drill on an open bucket, and returns a gateway.DrillResult.
 	Examine func(context.Context, objectstore.Bucket, *volumelog.KeyRing, *standby.Record) any
 )

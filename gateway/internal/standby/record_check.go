@@ -15,6 +15,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -175,7 +176,8 @@ func (r *Recorder) reportDamage(d Destination) {
 
 // Unrecorded returns the restorable volumes that the record lacks although the site has written them
 // since. An older volume was deleted, even if the bucket does not say so, as in a mirror that delays
-// a purge. Nodes in also count as the site's.
+// a purge. Nodes in also count as the site's. The site's unfinished first imports are returned too,
+// whatever their age, and have FirstImport set.
 func (r *Record) Unrecorded(ctx context.Context, b objectstore.Bucket, also []uuid.UUID) (all []Volume, _ error) {
 	var known []uuid.UUID
 	for _, v := range r.Volumes {
@@ -197,19 +199,23 @@ func (r *Record) Unrecorded(ctx context.Context, b objectstore.Bucket, also []uu
 			used = v.Settings.Time
 		}
 		elsewhere := slices.ContainsFunc(r.Export.Volumes, func(x api.ExportedVolume) bool { return x.UUID == v.ID.String() })
-		if !used.After(r.Time) || elsewhere || v.Snapshots.Value().Holds.Trashed() {
+		mayBeImport := slices.ContainsFunc(v.Snapshots.All(), volumelog.MarksUnfinishedImport)
+		if !used.After(r.Time) && !mayBeImport || elsewhere || v.Snapshots.Value().Holds.Trashed() {
 			continue
 		}
 		report, err := volumelog.Examine(ctx, b, v.ID, volumelog.Need{Depth: volumelog.DepthTail})
 		if err != nil {
 			return nil, err
-		} else if report.Err() != nil || !slices.Contains(writers, report.End.Writer.Node) {
+		}
+		firstImport := importpass.NeverWhole(report.Disk, v.Snapshots) && report.Err(volumelog.ErrImportUnfinished) == nil
+		newer := used.After(r.Time) && report.Err() == nil
+		if !firstImport && !newer || !slices.Contains(writers, report.End.Writer.Node) {
 			continue
 		}
 		if deleted, err := volumelog.ReadDeletion(ctx, b, v.ID); err != nil {
 			return nil, err
 		} else if deleted == nil {
-			all = append(all, Volume{ID: v.ID, Name: v.Name, Created: used.UTC()})
+			all = append(all, Volume{ID: v.ID, Name: v.Name, Created: used.UTC(), FirstImport: firstImport})
 		}
 	}
 	return all, nil

@@ -166,6 +166,8 @@ type Volume struct {
 	Snapshots []catalog.SnapshotInfo `json:"snapshots,omitempty"`
 	Planned   bool                   `json:"planned,omitempty"`
 	Reload    bool                   `json:"reload,omitempty"` // the followed map may be ahead of the bucket
+	// FirstImport means that the bucket holds only part of the volume's first import.
+	FirstImport bool `json:"first_import,omitempty"`
 }
 
 // Trashed reports whether the volume is in the trash.

@@ -24,8 +24,10 @@ import (
 // addEntry lists a volume, unless its name or UUID is taken or a limit is reached.
 func addEntry(s *catalog.State, entry catalog.Volume) error {
 	err := checkNew(s, entry)
+	if err == nil && s.Volume(entry.Name) != nil { // an import was interrupted after the caller had freed the name
+		err = errNameTaken(entry.Name)
+	}
 	if err == nil {
-		yieldName(s, entry.Name)
 		s.Volumes = append(s.Volumes, entry)
 	}
 	return err
@@ -72,13 +74,16 @@ func (s *Set) reserve(entry catalog.Volume) (release func(), err error) {
 }
 
 // Create lists a new volume, in one commit with the changes of also. The reconciler then opens it.
+// It discards an interrupted plain import of the same name.
 func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) error {
 	release, err := s.reserve(entry)
 	if err != nil {
 		return err
 	}
 	defer release()
+	var discarded displaced
 	if err := s.opt.Ownership.Create(entry.ID, func(state *catalog.State) error {
+		discarded = discardImport(state, entry.Name)
 		if err := addEntry(state, entry); err != nil {
 			return err
 		}
@@ -87,6 +92,7 @@ func (s *Set) Create(entry catalog.Volume, also func(*catalog.State) error) erro
 		return err
 	}
 	reached("create: listed")
+	s.announceDisplaced(discarded)
 	s.opt.Events.Emit("info", "volume_created", entry.ID, fmt.Sprintf("volume %s of %s was created", entry.Name, units.Size(entry.SizeBytes)))
 	s.Reconcile()
 	return nil
@@ -118,7 +124,7 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	if err != nil {
 		return report, api.Errorf(api.CodeUnavailable, "%w", err)
 	}
-	disk, err := s.readDisk(ctx, config.Bucket, &entry, allowLoss)
+	disk, err := s.readDisk(ctx, config.Bucket, &entry, allowLoss, in.FirstImport)
 	if err == nil {
 		err = admitStoredImport(ctx, new(s.opt.Catalog.State()), config.Bucket, entry.ID)
 	}
@@ -143,12 +149,15 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 	entry.Compress, entry.Encrypted = report.Compress && engine.FormatLevel() >= volumelog.Format3, report.Encrypted
 	snapshots := in.apply(new(s.opt.Catalog.State()), &entry, restored)
 	unsupported := inheritImport(new(s.opt.Catalog.State()), &entry, restored)
+	if in.FirstImport && disk.Incomplete {
+		adoptImport(new(s.opt.Catalog.State()), &entry, restored)
+	}
 	epoch, err := engine.Detach(ctx, entry.ID)
 	err = cmp.Or(err, unsupported)
 	recordsDisk := disk.Incomplete || engine.FormatLevel() >= volumelog.Format3
 	if err == nil && recordsDisk { // even if unchanged: it overrides a former owner's late record
 		term := volumelog.Term{Epoch: report.Epoch, Generation: report.Generation, Open: true}
-		err = term.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity})
+		err = term.PutDisk(ctx, config.Bucket, entry.ID, volumelog.Disk{Identity: entry.Identity, Incomplete: entry.InFirstImport()})
 	}
 	if err == nil { // the store may have changed since the caller's proof
 		err = s.opt.Buckets.Prove(ctx, entry.Bucket)
@@ -174,10 +183,13 @@ func (s *Set) restore(ctx context.Context, entry catalog.Volume, in Inherited, a
 }
 
 // readDisk refuses an unfinished copy or import, and gives an entry without an identity the stored one.
-func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *catalog.Volume, allowLoss bool) (volumelog.Disk, error) {
+func (s *Set) readDisk(ctx context.Context, bucket objectstore.Bucket, entry *catalog.Volume, allowLoss, allowImport bool) (volumelog.Disk, error) {
 	var waived []error
 	if allowLoss {
-		waived = append(waived, volumelog.ErrCopyUnfinished, volumelog.ErrImportUnfinished)
+		waived = append(waived, volumelog.ErrCopyUnfinished)
+	}
+	if allowLoss || allowImport {
+		waived = append(waived, volumelog.ErrImportUnfinished)
 	}
 	if entry.Identity != uuid.Nil {
 		waived = append(waived, volumelog.ErrDiskUnreadable)

@@ -55,6 +55,8 @@ type Inherited struct {
 	Snapshots []catalog.SnapshotInfo
 	// Planned means that the former site has handed the volume over, so its configuration is current.
 	Planned bool
+	// FirstImport has an unfinished first import listed as an interrupted one, instead of refused.
+	FirstImport bool
 }
 
 // apply gives a restored volume's entry its holds, and returns the records of its snapshots. Without a

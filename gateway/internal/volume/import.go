@@ -68,7 +68,8 @@ func (s *Set) markIncomplete(ctx context.Context, id uuid.UUID, incomplete bool)
 	}
 	bucket, err := s.opt.Buckets.Open(ctx, v.Entry().Bucket)
 	if err == nil {
-		err = volumelog.Term{Generation: 1}.PutDisk(ctx, bucket, id, volumelog.Disk{Incomplete: incomplete})
+		term := volumelog.Term{Generation: max(v.Entry().Import.Generation, 1)} // a rebuild may have restored it
+		err = term.PutDisk(ctx, bucket, id, volumelog.Disk{Incomplete: incomplete})
 	}
 	if errors.Is(err, volumelog.ErrFenced) {
 		return api.Errorf(api.CodeConflict, "the volume was restored or purged elsewhere during its import: %w", err)

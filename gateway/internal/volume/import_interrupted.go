@@ -139,23 +139,55 @@ func (s *Set) AwaitImportEnd(name string) {
 	_ = s.await(ctx, ended) // the caller refuses a name that is still taken
 }
 
-// yieldName discards the interrupted plain import that has a name, and reports whether there was one.
-// The name is free at once, however long the purge takes.
-func yieldName(s *catalog.State, name string) bool {
-	entry := s.Volume(name)
-	if !rules.YieldsName(entry) {
-		return false
-	}
-	entry.Name, entry.Deleting = trashName(s, entry), &catalog.Deletion{Purge: true}
-	return true
+// displaced is an interrupted plain import that has given up its name. The zero value means none.
+type displaced struct {
+	id      uuid.UUID
+	name    string
+	newName string // empty if it is discarded
 }
 
-// freeName is yieldName in a commit of its own.
+// discardImport marks the purge of the interrupted plain import that has a name, if there is one.
+// The name is free at once, however long the purge takes.
+func discardImport(s *catalog.State, name string) displaced {
+	entry := s.Volume(name)
+	if !rules.YieldsName(entry) {
+		return displaced{}
+	}
+	entry.Name, entry.Deleting = trashName(s, entry), &catalog.Deletion{Purge: true}
+	return displaced{id: entry.ID, name: name}
+}
+
+// renameImport frees the name of an interrupted plain import, which keeps its data and can resume.
+func renameImport(s *catalog.State, name string) displaced {
+	entry := s.Volume(name)
+	if !rules.YieldsName(entry) {
+		return displaced{}
+	}
+	entry.Name = unusedName(s, entry, "partial")
+	return displaced{entry.ID, name, entry.Name}
+}
+
+func (s *Set) announceDisplaced(d displaced) {
+	if d.newName != "" {
+		s.opt.Events.Emit("warning", "volume_renamed", d.id, fmt.Sprintf("the interrupted import of volume %s was renamed to %s, because another volume takes its name", d.name, d.newName))
+	} else if d.id != uuid.Nil {
+		s.opt.Events.Emit("warning", "import_abandoned", d.id, fmt.Sprintf("the interrupted import of volume %s is discarded, because a new volume takes its name", d.name))
+	}
+}
+
+// freeName is renameImport in a commit of its own.
 func (s *Set) freeName(name string) error {
 	if !rules.YieldsName(new(s.opt.Catalog.State()).Volume(name)) {
 		return nil
 	}
-	_, err := s.updateIf(func(state *catalog.State) bool { return yieldName(state, name) })
+	var renamed displaced
+	changed, err := s.updateIf(func(state *catalog.State) bool {
+		renamed = renameImport(state, name)
+		return renamed.id != uuid.Nil
+	})
+	if changed {
+		s.announceDisplaced(renamed)
+	}
 	return err
 }
 

@@ -409,6 +409,18 @@ func inheritImport(s *catalog.State, entry *catalog.Volume, restored *cache.Volu
 	return nil
 }
 
+// adoptImport makes a restored volume this node's interrupted import, unless a pass had finished
+// before the former owner was fenced. It follows inheritImport.
+func adoptImport(s *catalog.State, entry *catalog.Volume, restored *cache.Volume) {
+	if found := importpass.SnapshotsOf(restored); len(found.Markers) == 0 || len(found.Whole) > 0 {
+		return
+	}
+	entry.Importer = s.Node
+	if rules.Require(s, rules.ResumableImports) == nil {
+		entry.Import.Plain, entry.Import.Interrupted = true, time.Now().UTC()
+	}
+}
+
 func (v *Volume) describeImport(entry *catalog.Volume, out *api.Volume) {
 	if entry.InFirstImport() && entry.Deleting == nil {
 		out.UnfinishedImport = &api.UnfinishedImport{Source: entry.Import.Source, Node: entry.Importer.String(), Interrupted: entry.Import.Interrupted}

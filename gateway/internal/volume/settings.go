@@ -204,11 +204,12 @@ func (v *Volume) Rename(ctx context.Context, name string) error {
 		return err
 	}
 	defer release()
+	var renamed displaced
 	if _, err := v.set.Update(func(s *catalog.State) error {
 		if err := cmp.Or(rules.Allow(s.VolumeByID(v.ID), rules.Modify), checkStaysInScope(s, v.ID, name)); err != nil {
 			return err
 		}
-		yieldName(s, name)
+		renamed = renameImport(s, name)
 		if s.Volume(name) != nil {
 			return errNameTaken(name)
 		}
@@ -218,6 +219,7 @@ func (v *Volume) Rename(ctx context.Context, name string) error {
 	}); err != nil {
 		return err
 	}
+	v.set.announceDisplaced(renamed)
 	v.set.opt.Events.Emit("info", "volume_renamed", v.ID, fmt.Sprintf("volume %s was renamed to %s", old, name))
 	return nil
 }

@@ -57,8 +57,13 @@ func (v *Volume) Trash(keep time.Duration) error {
 
 // trashName frees a volume's name for a successor, here and in the bucket.
 func trashName(s *catalog.State, entry *catalog.Volume) string {
+	return unusedName(s, entry, "deleted")
+}
+
+// unusedName derives a name from the volume's own and a tag of at most seven letters.
+func unusedName(s *catalog.State, entry *catalog.Volume, tag string) string {
 	for id := entry.ID; ; id = uuid.New() {
-		if name := fmt.Sprintf("%.47s.deleted-%.8s", entry.Name, id); s.Volume(name) == nil {
+		if name := fmt.Sprintf("%.47s.%s-%.8s", entry.Name, tag, id); s.Volume(name) == nil {
 			return name
 		}
 	}
@@ -71,8 +76,9 @@ func (v *Volume) Undelete(ctx context.Context, name string) error {
 		return err
 	}
 	defer release()
+	var renamed displaced
 	if _, err := v.set.Update(func(s *catalog.State) error {
-		yieldName(s, name)
+		renamed = renameImport(s, name)
 		entry := s.VolumeByID(v.ID)
 		switch other := s.Volume(name); {
 		case entry == nil, entry.Deleting != nil:
@@ -93,6 +99,7 @@ func (v *Volume) Undelete(ctx context.Context, name string) error {
 	}); err != nil {
 		return err
 	}
+	v.set.announceDisplaced(renamed)
 	v.set.opt.Events.Emit("info", "volume_undeleted", v.ID, fmt.Sprintf("volume %s was undeleted", name))
 	return nil
 }

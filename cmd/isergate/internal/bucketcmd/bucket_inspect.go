@@ -46,7 +46,11 @@ func bucketInspectCommand(c *cli.Env) *cobra.Command {
 			}
 			var refused []string
 			for _, v := range volumes {
-				if len(v.Obstacles) > 0 && v.Error == "" && len(v.Damaged) == 0 {
+				switch {
+				case v.Error != "" || len(v.Damaged) > 0: // reported below
+				case v.Importing:
+					c.Warn(`volume %s (%s) cannot be restored, because its import did not finish; if no site lists it, delete it with "isergate bucket purge --force"`, view.Dash(v.Name), v.UUID)
+				case len(v.Obstacles) > 0:
 					c.Warn("volume %s (%s) cannot be restored: %s", view.Dash(v.Name), v.UUID, strings.Join(v.Obstacles, "; "))
 					if v.SizeBytes > 0 { // otherwise its creation was interrupted
 						refused = append(refused, v.Name)
@@ -77,7 +81,7 @@ func bucketInspectCommand(c *cli.Env) *cobra.Command {
 				return fmt.Errorf(`%w; for remedies, see "Why a restore is refused" in the manual`, damaged[0])
 			}
 			if verify && len(refused) > 0 {
-				return fmt.Errorf("%s cannot be restored: %s", units.Count(len(refused), "volume"), view.List(refused))
+				return fmt.Errorf(`%s cannot be restored: %s; see the warnings, or delete one that no site needs with "isergate bucket purge --force"`, units.Count(len(refused), "volume"), view.List(refused))
 			}
 			if verify && at.IsZero() { // a drill reads a past record, without a second listing of all versions
 				if err := gateway.CheckSiteRecords(ctx, args[0]); err != nil {

@@ -68,11 +68,13 @@ With --at, the clone holds the volume's state at a past time. If it is to replac
 			maps.Copy(r.Labels, parent.Labels)
 			maps.Copy(r.Labels, flags.labels.set)
 		}
+		imports := findImports(ctx, node, r.Name)
 		v, err := node.CloneVolume(ctx, volume, r)
 		stop()
 		if err != nil {
 			return err
 		}
+		imports.warnIfDisplaced(ctx, c, node, v.Name, v.UUID)
 		warnIfPlain(ctx, c, node, v, keepsEncryption)
 		cmdshared.WarnOfSourceInUse(ctx, c, node, args[0])
 		if past != nil {

@@ -36,10 +36,12 @@ func volumeCreateCommand(c *cli.Env) *cobra.Command {
 				return err
 			}
 		}
+		imports := findImports(ctx, node, r.Name)
 		v, err := node.CreateVolume(ctx, r)
 		if err != nil {
 			return err
 		}
+		imports.warnIfDisplaced(ctx, c, node, v.Name, v.UUID)
 		checkEncryption(ctx, c, node, v, flags.encrypt)
 		attached, err := host.attach(ctx, node, &v)
 		if err != nil {

@@ -34,7 +34,7 @@ size. The command returns when the whole volume is in the bucket. A file of "vol
 compared with its checksum.
 
 If the command is interrupted, repeat it: it sends only the blocks that the volume lacks. Until then
-the volume is not served. "isergate volume delete" discards it, and so does a new volume of that name.
+the volume is not served. "isergate volume delete" discards it, and so does "volume create" of that name.
 
 With --update, repeating the command also updates a finished volume from the same source. The first
 pass needs --update too. An update refuses a volume that is mapped, or that hosts have written since
@@ -215,6 +215,7 @@ func importPass(ctx context.Context, c *cli.Env, node *api.Client, path string, 
 		begin.SourceBytes = disk.Size()
 	}
 	stop := c.Progress(func() string { return "import " + r.Name + ": checking the volume" })
+	imports := findImports(ctx, node, r.Name)
 	pass, err := node.BeginImport(ctx, r.Name, begin)
 	stop()
 	if begin.Plain && mayLackPlainPasses(err) {
@@ -226,6 +227,7 @@ func importPass(ctx context.Context, c *cli.Env, node *api.Client, path string, 
 	} else if err != nil {
 		return none, err
 	}
+	imports.warnIfDisplaced(ctx, c, node, r.Name, pass.VolumeUUID)
 	if pass.Resumed {
 		c.Note("resuming the interrupted import of %s", r.Name)
 	}

@@ -75,9 +75,11 @@ bucket and prefix. It scans the bucket, restores the volumes named by --first, a
 
 // restore restores one volume, with progress and warnings.
 func restore(ctx context.Context, c *cli.Env, node *api.Client, r api.RestoreVolume) (api.Restored, error) {
+	imports := findImports(ctx, node, cmp.Or(r.As, r.Volume))
 	stop := c.Follow(ctx, node, "restore", cmp.Or(r.As, r.Volume))
 	restored, err := node.RestoreVolume(ctx, r)
 	stop()
+	imports.warnIfDisplaced(ctx, c, node, restored.Volume.Name, restored.Volume.UUID)
 	warnOfLoss(c, restored)
 	warnOfPolicies(c, []api.Restored{restored})
 	if err == nil {

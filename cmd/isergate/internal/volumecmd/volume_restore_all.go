@@ -35,6 +35,7 @@ func restoreAll(ctx context.Context, c *cli.Env, node *api.Client, r api.Restore
 	for i := range requests {
 		requests[i].NewIdentity, requests[i].Force = r.NewIdentity, r.Force
 	}
+	imports := findImports(ctx, node, "")
 	ctx, refuse := context.WithCancelCause(ctx)
 	defer refuse(nil)
 	var ended atomic.Int64
@@ -48,6 +49,7 @@ func restoreAll(ctx context.Context, c *cli.Env, node *api.Client, r api.Restore
 		api.RestoreEach(ctx, node, part, parallel, func(i int, restored api.Restored, err error) {
 			ended.Add(1)
 			warnOfLoss(c, restored)
+			imports.warnIfDisplaced(ctx, c, node, restored.Volume.Name, restored.Volume.UUID)
 			switch {
 			case err == nil:
 				if results[i] = &restored; phase == 0 {

@@ -67,7 +67,9 @@ func printUnpurged(w io.Writer, volumes []api.UnpurgedVolume) {
 
 // undelete takes a volume out of the trash, or else restores one that was deleted without a purge.
 func undelete(ctx context.Context, c *cli.Env, node *api.Client, name string, r api.UndeleteVolume) (api.Volume, error) {
+	imports := findImports(ctx, node, r.As)
 	v, err := node.UndeleteVolume(ctx, name, r)
+	imports.warnIfDisplaced(ctx, c, node, v.Name, v.UUID)
 	if api.ReasonOf(err) != api.ReasonVolumeNotFound {
 		return v, err
 	}

@@ -60,7 +60,7 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 		}
 	case catalog.Publishing:
 		if role, err = a.beginHandover(waiting, role, r); err != nil {
-			return none, fmt.Errorf("nothing was handed over: %w", explain(err))
+			return none, fmt.Errorf("nothing was handed over: %w%s", explain(err), a.switchAdvice(ctx))
 		}
 	}
 	var lost []string
@@ -73,6 +73,7 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 		return none, fmt.Errorf(`the handover is unfinished, and the targets are offline: %w; repeat the command, or cancel it with "isergate standby promote"`, explain(err))
 	}
 	out, err := a.beginFollowing(ctx)
+	out.Warnings = append(out.Warnings, describeLeftImports(new(a.opt.Catalog.State()))...)
 	if len(lost) > 0 {
 		out.Warnings = append(out.Warnings, "nobody has acknowledged the writes that "+units.Names("volume", lost)+" may have lost earlier: check the data after the promotion")
 	}
@@ -81,6 +82,20 @@ func (a *Service) HandOverSite(ctx context.Context, r api.HandOverSite) (none ap
 			`. If the standby follows a mirror, run "isergate standby promote" here, and hand over again with --to NAME`)
 	}
 	return out, err
+}
+
+// switchAdvice names the way on if the volumes' bucket is unreachable and has a mirror.
+func (a *Service) switchAdvice(ctx context.Context) string {
+	for _, d := range (standbySource{a}).Destinations() {
+		if d.Mirror == "" {
+			continue
+		}
+		a.opt.Buckets.Ask(ctx, d.Home) // an idle site may not have noticed
+		if down, _ := a.opt.Buckets.Outage(d.Home); down != nil {
+			return fmt.Sprintf("\nthe bucket is unreachable: if it is lost for good, run \"isergate mirror switch %s\" first", d.Mirror)
+		}
+	}
+	return ""
 }
 
 // checkRepeatedTo refuses to repeat a handover with another destination, which would have no effect.
@@ -132,14 +147,17 @@ func (a *Service) beginHandover(ctx context.Context, was catalog.Standby, r api.
 	})
 }
 
-// checkMovable refuses a handover that would leave a volume or a secret behind.
+// checkMovable refuses a handover that would leave a volume or a secret behind. A first import may stay.
 func checkMovable(state *catalog.State, config *standby.Config) error {
-	for i := range state.Volumes {
-		if err := rules.Allow(&state.Volumes[i], rules.HandOver); err != nil {
+	volumes := slices.DeleteFunc(slices.Clone(state.Volumes), func(v catalog.Volume) bool { return v.InFirstImport() })
+	for _, v := range volumes {
+		if err := rules.Allow(&v, rules.HandOver); err != nil && v.Deleting != nil { // a deletion may still be given up
+			return fmt.Errorf("%w: wait for that; %s", err, rules.LostBucketAdvice(v.Name))
+		} else if err != nil {
 			return err
 		}
 	}
-	if slices.ContainsFunc(state.Volumes, func(v catalog.Volume) bool { return v.Bucket != state.Volumes[0].Bucket }) {
+	if slices.ContainsFunc(volumes, func(v catalog.Volume) bool { return v.Bucket != volumes[0].Bucket }) {
 		return rules.Conflict(`the volumes are in several buckets, and a standby follows one: move them with "isergate bucket repoint"`)
 	}
 	if lost := (&standby.Site{Config: *config}).Warnings(); len(lost) > 0 {
@@ -184,7 +202,7 @@ func (a *Service) finishHandover(ctx context.Context, role catalog.Standby) erro
 	}
 	held := a.held(site)
 	for _, v := range a.opt.Catalog.State().Volumes {
-		if rules.Allows(&v, rules.Manage) && !slices.ContainsFunc(held, func(x standby.Volume) bool { return x.ID == v.ID }) {
+		if rules.Allows(&v, rules.Manage) && !v.InFirstImport() && !slices.ContainsFunc(held, func(x standby.Volume) bool { return x.ID == v.ID }) {
 			return rules.Conflict("volume %s would be left behind, because the configuration in the bucket is older", v.Name)
 		}
 	}

@@ -116,6 +116,7 @@ func (a *Service) PromoteSite(ctx context.Context, r api.PromoteSite) (api.Promo
 		a.inheritSettings(ctx, site.Record, &out)
 	}
 	out.Targets, out.HandedOver = len(site.Export.Targets), site.HandedOver
+	out.Warnings = append(out.Warnings, t.adoptImports(ctx)...)
 	for _, text := range UnknownVolumes(ctx, bucket, site, new(a.opt.Catalog.State())) {
 		out.Warnings = append(out.Warnings, text)
 		a.opt.Events.Emit("warning", "volume_left_out", uuid.Nil, text)

@@ -160,7 +160,8 @@ func (a *Service) siteToPromote(ctx context.Context, b objectstore.Bucket, role 
 	return r.AsSite(), nil
 }
 
-// addUnrecorded has a rebuild also restore the volumes that are newer than the record.
+// addUnrecorded has a rebuild also restore the volumes that are newer than the record. It notes the
+// unfinished imports for adoptImports.
 func (t *takeover) addUnrecorded(ctx context.Context, out *api.Promoted) error {
 	search, cancel := context.WithTimeout(ctx, scanWait)
 	defer cancel()
@@ -170,7 +171,10 @@ func (t *takeover) addUnrecorded(ctx context.Context, out *api.Promoted) error {
 	}
 	found, err := t.site.Record.Unrecorded(search, t.bucket, own)
 	state := t.opt.Catalog.State()
-	found = slices.DeleteFunc(found, func(v standby.Volume) bool { return !t.role.Awaits(v.ID.String()) && state.VolumeByID(v.ID) != nil })
+	t.imports = slices.DeleteFunc(slices.Clone(found), func(v standby.Volume) bool { return !v.FirstImport })
+	found = slices.DeleteFunc(found, func(v standby.Volume) bool {
+		return v.FirstImport || !t.role.Awaits(v.ID.String()) && state.VolumeByID(v.ID) != nil
+	})
 	if err != nil || len(found) == 0 { // UnknownVolumes names what is left out
 		return ctx.Err()
 	}

@@ -404,11 +404,19 @@ func (s standbySource) Served(id uuid.UUID) *cache.Volume {
 
 // Destinations leaves out the bucket of new volumes unless it is the only one.
 func (s standbySource) Destinations() (all []standby.Destination) {
-	var homes []string
-	for _, v := range s.State().Volumes {
-		if !slices.Contains(homes, v.Bucket) {
-			homes = append(homes, v.Bucket)
+	var homes, ofLeftovers []string
+	volumes := s.State().Volumes
+	for i := range volumes {
+		v, list := &volumes[i], &homes
+		if rules.IsLeftover(v) { // it must not keep a bucket in use that the other volumes have left
+			list = &ofLeftovers
 		}
+		if !slices.Contains(*list, v.Bucket) {
+			*list = append(*list, v.Bucket)
+		}
+	}
+	if len(homes) == 0 {
+		homes = ofLeftovers
 	}
 	if len(homes) == 0 {
 		homes = append(homes, s.a.opt.Buckets.Home())

@@ -249,7 +249,7 @@ func (a *Service) promoteVolume(ctx context.Context, r api.StandbyStep) (out api
 	if err := catalog.CheckVolumeName(entry.Name); err != nil {
 		return out, rules.Invalid("%w", err)
 	}
-	report, err := a.opt.Volumes.Promote(urgent(ctx), entry, volume.Inherited{Snapshots: x.Snapshots, Planned: x.Planned})
+	report, err := a.opt.Volumes.Promote(urgent(ctx), entry, volume.Inherited{Snapshots: x.Snapshots, Planned: x.Planned, FirstImport: x.FirstImport})
 	if errors.Is(err, volumelog.ErrNoVolume) {
 		return api.StandbyStepResult{Absent: true}, nil
 	}

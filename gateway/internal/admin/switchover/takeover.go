@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/standby"
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore"
@@ -37,6 +38,7 @@ type takeover struct {
 	force   bool
 
 	unrecorded []standby.Volume // in site, but not in its export
+	imports    []standby.Volume // unfinished, and not in site
 }
 
 // planned reports whether the site has handed over, or this site cancels its own handover.
@@ -199,10 +201,18 @@ func UnknownVolumes(ctx context.Context, b objectstore.Bucket, site *standby.Sit
 		return []string{fmt.Sprintf(`cannot search the bucket for volumes that the published configuration lacks: %v; see "isergate bucket inspect"`, err)}
 	}
 	for _, v := range found {
-		if deleted, _ := volumelog.ReadDeletion(ctx, b, v.ID); deleted == nil { // in doubt it is named
-			warnings = append(warnings, fmt.Sprintf("volume %q is in the bucket but not in the published configuration, so it is left out; "+
-				"unless it was deleted or another site serves it, run: isergate volume restore --from %s --volume %s", v.Name, buckets.Quote(b.URL()), v.ID))
+		if deleted, _ := volumelog.ReadDeletion(ctx, b, v.ID); deleted != nil { // in doubt it is named
+			continue
 		}
+		restore := fmt.Sprintf("isergate volume restore --from %s --volume %s", buckets.Quote(b.URL()), v.ID)
+		why, advice := "is in the bucket but not in the published configuration", "unless it was deleted or another site serves it, run: "+restore
+		if disk, _ := volumelog.ReadDisk(ctx, b, v.ID); disk.Incomplete {
+			why, advice = "has an unfinished import", importpass.PurgeAdvice(buckets.Quote(b.URL()), v.ID)
+			if !importpass.NeverWhole(disk, v.Snapshots) {
+				advice = fmt.Sprintf(`if the import did finish, run "%s --allow-loss"; otherwise, %s`, restore, advice)
+			}
+		}
+		warnings = append(warnings, fmt.Sprintf("volume %q %s, so it is left out; %s", v.Name, why, advice))
 	}
 	return warnings
 }

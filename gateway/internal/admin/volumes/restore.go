@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/buckets"
+	"github.com/isergate/isergate/gateway/internal/importpass"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/objectstore"
@@ -59,6 +60,9 @@ func (a *Service) RestoreVolume(ctx context.Context, r api.RestoreVolume) (api.R
 	ctx, finish := a.opt.Fleet.Operations.StartReading(ctx, "restore", &entry)
 	report, err := a.opt.Volumes.Restore(ctx, entry, r.AllowLoss)
 	finish(err)
+	if api.ReasonOf(err) == api.ReasonImportUnfinished {
+		err = fmt.Errorf("%w, and %s", err, importpass.PurgeAdvice(buckets.Quote(url), entry.ID))
+	}
 	if err != nil {
 		return api.Restored{}, err
 	}

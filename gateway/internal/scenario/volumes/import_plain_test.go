@@ -189,7 +189,8 @@ func TestInterruptedImportFreesItsName(t *testing.T) {
 				return ErrorOf(c.CreateVolume(ctx, api.CreateVolume{Name: name, SizeBytes: 1 << 20}))
 			}
 			NoError(t, create(ctx, "parent"))
-			for _, take := range []func() error{
+			const creations = 2 // only these discard the import
+			for i, take := range []func() error{
 				func() error { return create(ctx, "v") },
 				func() error { return create(api.Idempotent(ctx), "v") },
 				func() error { return ErrorOf(c.CloneVolume(ctx, "parent", api.CloneVolume{Name: "v"})) },
@@ -215,6 +216,22 @@ func TestInterruptedImportFreesItsName(t *testing.T) {
 				NoError(t, take())
 				s.mustHold("v", nil)
 				time.Sleep(time.Minute)
+				said := "is discarded"
+				if i >= creations {
+					kept := "v.partial-" + was.UUID[:8]
+					s.mustList("parent", "v", kept)
+					if now, err := c.Volume(ctx, kept); err != nil || now.ObjectBytes < was.ObjectBytes || s.problem(api.ProblemImportInterrupted) == nil {
+						t.Fatalf("the import is not kept: %+v, %v", now, err)
+					}
+					if p, err := c.BeginImport(ctx, kept, s.begin); err != nil || !p.Resumed {
+						t.Fatalf("the import does not resume: %+v, %v", p, err)
+					}
+					s.purge(kept)
+					said = "was renamed"
+				}
+				if !strings.Contains(w.Logs(), "interrupted import of volume v "+said) {
+					t.Errorf("no event says that the import %s", said)
+				}
 				s.mustList("parent", "v")
 				for key, object := range s.bucket.Backup() {
 					if strings.Contains(key, was.UUID) && len(object) >= passBlock {
@@ -403,19 +420,5 @@ func TestPlainImportIsQuietUnderTheDeletionDelay(t *testing.T) {
 		s.via, s.bucket = w.NewSite("b", SiteOptions{Bucket: mirror}).Client(), w.NewBucket("unused") // a mirror deletes late
 		NoError(s.t, ErrorOf(s.via.RestoreVolume(s.ctx, api.RestoreVolume{From: mirror.URL, Volume: v.UUID, Force: true})))
 		s.mustBeExact()
-	})
-}
-
-func TestRebuildLeavesOutAnInterruptedImport(t *testing.T) {
-	RunWorld(t, 9, func(w *SimWorld) {
-		s := newPlainSite(w, SiteOptions{}, 64)
-		NoError(s.t, ErrorOf(s.via.CreateVolume(s.ctx, api.CreateVolume{Name: "whole", SizeBytes: 1 << 20})))
-		s.interrupt()
-		time.Sleep(5 * time.Minute)
-		s.Wipe()
-		time.Sleep(10 * time.Minute)
-		s.via = w.NewSite("b", s.Options).Client()
-		NoError(s.t, ErrorOf(s.via.PromoteSite(s.ctx, api.PromoteSite{Rebuild: &api.RebuildSite{}})))
-		s.mustList("whole")
 	})
 }
