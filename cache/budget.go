@@ -16,7 +16,7 @@ type budget struct {
 	used       int64
 	limit      int64
 	ceiling    int64         // a temporary lower limit, which a lone record may exceed; 0: none
-	share      int64         // to which the ceiling sinks, by half of what is released
+	share      int64         // to which the ceiling sinks, by an eighth of what is released
 	quota      int64         // from which on a replica refuses records; 0: none
 	ramp       time.Duration // the longest delay of a writer, reached at the limit; 0: none
 	slowed     time.Time     // since when writers are slowed, once somebody looked; zero: they are not
@@ -202,7 +202,7 @@ func (b *budget) force(n int64) {
 func (b *budget) release(n int64) {
 	b.mu.Lock()
 	b.used -= n
-	b.ceiling = max(b.share, b.ceiling-n/2)
+	b.ceiling = max(b.share, b.ceiling-n/8)
 	b.grantLocked()
 	b.assertReturnedLocked()
 	b.mu.Unlock()
@@ -216,7 +216,7 @@ func (b *budget) setLimit(n int64) {
 }
 
 // setCeiling limits the volume to a share, or with 0 lifts that. A volume that has more is not stopped
-// until it has uploaded the excess, which could take longer than hosts wait. It writes at half the
+// until it has uploaded the excess, which could take longer than hosts wait. It writes at 7/8 of the
 // rate of its uploads instead.
 func (b *budget) setCeiling(share, quota int64) {
 	b.mu.Lock()

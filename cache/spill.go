@@ -17,9 +17,12 @@ import (
 )
 
 const (
-	// spillAfter is how long a volume with no known fault may hold up a nearly full journal. It is
-	// shorter than receiveWait, so that a neighbour's replica stays in sync.
+	// spillAfter is how long a volume with no known fault may hold up a nearly full journal, unless the
+	// records of other nodes crowd it.
 	spillAfter = 500 * time.Millisecond
+	// spillWait is how long another node's record waits for a segment to be spilled. A refusal is sure
+	// to cost a copy, whereas the owner gives a slow replica at least 3 s.
+	spillWait = 5 * time.Second
 	// activeFor is how long after an upload a volume counts as needing journal space.
 	activeFor = 10 * time.Second
 	// spillKeepsFree is what spill files leave of the disk. The home maps stop at 512 MiB, and
@@ -72,6 +75,15 @@ func (s *spiller) makeRoomFor(v *Volume, payload int64) {
 	}
 	s.crowded.Store(new(time.Now()))
 	s.e.space.wake()
+}
+
+// timeoutFor returns how long a record for replica v may wait for room.
+func (s *spiller) timeoutFor(v *Volume) time.Duration {
+	spills := s.e.FormatLevel() >= formatLevel4 && !s.exhausted.Load() && s.e.space.why() == ""
+	if spills && s.crowdedWithin(spillAfter) && v.blocked() == "" {
+		return spillWait
+	}
+	return receiveWait
 }
 
 func (s *spiller) crowdedWithin(d time.Duration) bool {
@@ -155,7 +167,7 @@ func (s *spiller) decide(gen uint64, held []holder, nearlyFull bool) (release bo
 		return false, errHeld
 	case !starves:
 		return false, s.name(worst, nil)
-	case patient && waited < spillAfter && s.named == nil:
+	case patient && waited < spillAfter && s.named == nil && !s.crowdedWithin(spillAfter):
 		for _, h := range blockers {
 			if h.v != nil {
 				h.v.destage.Wake() // it may only be waiting for more records

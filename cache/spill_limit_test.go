@@ -54,6 +54,21 @@ func TestReplicaHoldsMoreThanItsJournal(t *testing.T) {
 	})
 }
 
+func TestReplicaWaitsForASlowSpill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newLagRig(t, formatLevel4)
+		_, f := r.replicate(0)
+		r.w.setFault(func(op string) error {
+			if op == "syncdir" { // only spilling needs it
+				time.Sleep(receiveWait)
+			}
+			return nil
+		})
+		defer r.w.setFault(nil)
+		succeed(t, f.receiveDirty(t.Context(), int(r.e.opt.JournalBytes/recordBytes), time.Millisecond))
+	})
+}
+
 // The owner's disk is larger, so its ceiling does not protect this node.
 func TestStuckReplicaLeavesDiskSpaceToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
