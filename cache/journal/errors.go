@@ -22,6 +22,9 @@ var (
 	// ErrCorrupt marks damage on the device: bytes that were synced and are not what they were. Every
 	// *CorruptError is one.
 	ErrCorrupt = errors.New("journal: damaged")
+	// ErrUnreadable marks a block that the device has failed to read several times. It wraps the cause.
+	// Unlike a corrupt block, it may become readable again.
+	ErrUnreadable = errors.New("journal: unreadable")
 	// ErrVersion is returned by Open for a journal that another version of the program wrote.
 	ErrVersion = errors.New("journal: unsupported format version")
 	// ErrGeometry is returned by Open when the segments on the device have another size than Options.SegmentBytes.

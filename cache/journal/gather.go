@@ -3,7 +3,6 @@ package journal
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"runtime"
 	"slices"
 	"unsafe"
@@ -122,16 +121,16 @@ func (g *Gatherer) read(j *Journal, pieces []Piece, done int64) (filled int64, e
 		}
 	}
 	window := g.window[:end-from]
-	n, err := s.out.ReadAt(window, from)
-	if n != len(window) && own < end { // it may be something else's block that cannot be read
+	block := uint32(from / BlockSize)
+	err = readFull(s.out, window, block)
+	if err != nil && own < end { // it may be something else's block that cannot be read
 		end, window = own, window[:own-from]
-		n, err = s.out.ReadAt(window, from)
+		err = readFull(s.out, window, block)
 	}
-	if n != len(window) {
-		if err == nil {
-			err = io.ErrUnexpectedEOF
+	if err != nil {
+		if err := j.salvage(s, block, window, err); err != nil {
+			return 0, err
 		}
-		return 0, fmt.Errorf("journal: read %s, block %d: %w", s.path, from/BlockSize, err)
 	}
 	for i := range pieces {
 		p := &pieces[i]

@@ -53,6 +53,9 @@ type Options struct {
 	// OnFull is called with the error when commits have waited a second for room on the disk, and
 	// with nil when that wait ends. It must not block. Default: nothing.
 	OnFull func(err error)
+	// OnDamage is called by each read that finds a payload block corrupt or unreadable, with the read's
+	// error. It must not block. Default: nothing.
+	OnDamage func(block Location, err error)
 
 	Sink   Sink // required
 	Logger *slog.Logger

@@ -11,7 +11,7 @@ import (
 var bounce = sync.Pool{New: func() any { return new([BlockSize]byte) }}
 
 // ReadAt reads len(into) bytes of the payload at loc, from its byte off on. Every 4 KiB block that is read from the disk
-// is verified; damage is a *CorruptError. The range must lie within the blocks of one payload. It fails with ErrReleased if the
+// is verified; damage is a *CorruptError or ErrUnreadable. The range must lie within the blocks of one payload. It fails with ErrReleased if the
 // record was not retained and its segment is neither live nor pinned: the caller looks up again where the data is by now.
 func (j *Journal) ReadAt(loc Location, off int64, into []byte) error {
 	s, err := j.acquire(loc, off, int64(len(into)))
@@ -111,49 +111,9 @@ func (j *Journal) read(ctx context.Context, s *segment, at int64, b []byte) erro
 
 func (j *Journal) readBlocks(ctx context.Context, s *segment, block uint32, b []byte) error {
 	if err := vfs.ReadAnnounced(ctx, s.file, b, int64(block)*BlockSize); err != nil {
-		return fmt.Errorf("journal: read %s, block %d: %w", s.path, block, err)
+		return j.salvage(s, block, b, err)
 	}
 	return j.check(s, block, b)
-}
-
-const wrongChecksum = "payload checksum is wrong"
-
-// check verifies whole blocks that were read, and replaces those that were read wrong.
-func (j *Journal) check(s *segment, block uint32, b []byte) error {
-	for {
-		bad, ok := verify(b, s.sums[block:])
-		if ok {
-			return nil
-		}
-		block, b = block+uint32(bad), b[bad*BlockSize:]
-		if !j.readAgain(s, block, b[:BlockSize]) {
-			j.metrics.corrupt.Inc()
-			return &CorruptError{
-				Path:    s.path,
-				Segment: s.generation, // does not change while the segment is pinned
-				Block:   block,
-				Detail:  wrongChecksum,
-			}
-		}
-	}
-}
-
-// rereads is how often a block is read again before it counts as damaged.
-const rereads = 3
-
-// readAgain reads a block that was not as it was written, around the page cache: what was read may have come from another place of the device,
-// or be changed on its way. It reports whether it is as it was written now.
-func (j *Journal) readAgain(s *segment, block uint32, b []byte) bool {
-	p := vfs.AlignedBytes(BlockSize)
-	for range rereads {
-		if n, err := s.out.ReadAt(p, int64(block)*BlockSize); n == BlockSize && err == nil && sumOf(p) == s.sums[block] {
-			copy(b, p)
-			j.opts.Logger.Warn("a journal block was corrupt on the first read and intact on retry: look for device errors in the system log",
-				"path", s.path, "block", block)
-			return true
-		}
-	}
-	return false
 }
 
 // verify compares whole blocks with their checksums and returns the first that differs.

@@ -45,7 +45,9 @@ func Open(opts Options, replay func(Record, Location) error) (*Journal, error) {
 	}
 	j.metrics = newMetrics(j)
 	err := (&recovery{j: j, replay: replay}).run()
-	if err == nil {
+	if errors.Is(err, ErrUnreadable) {
+		err = fmt.Errorf("%w%s", err, advice)
+	} else if err == nil {
 		err = j.metrics.register(j)
 	}
 	if err != nil {

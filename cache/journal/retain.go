@@ -347,8 +347,9 @@ func (j *Journal) writeSpillFile(ctx context.Context, recs []moving) (_ *spillFi
 	return j.openSpillFile(info)
 }
 
-// readForSpill reads whole blocks. A damaged block is no error: it is copied with its original
-// checksum, so that it still fails when it is read.
+// readForSpill reads whole blocks. A corrupt block is no error: it is copied with its original
+// checksum, so that it still fails when it is read. An unreadable one is an error, because its segment
+// may hold the only copy, and the disk may return that later.
 func (j *Journal) readForSpill(s *segment, block uint32, b []byte) error {
 	if len(b) == 0 {
 		return nil
@@ -356,7 +357,10 @@ func (j *Journal) readForSpill(s *segment, block uint32, b []byte) error {
 	err := j.readBlocks(context.Background(), s, block, b)
 	for damage := (*CorruptError)(nil); errors.As(err, &damage); {
 		b, block = b[(damage.Block+1-block)*BlockSize:], damage.Block+1
-		err = j.check(s, block, b)
+		if len(b) == 0 {
+			return nil
+		}
+		err = j.readBlocks(context.Background(), s, block, b)
 	}
 	return err
 }

@@ -3,7 +3,6 @@ package journal
 import (
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/isergate/isergate/cache/vfs"
 )
@@ -115,13 +114,13 @@ func (r *recovery) findBatch(s *segment, from uint32, want func(*batchHeader) bo
 	var window []byte
 	for base := from; base < s.blocks; base += scanBlocks {
 		n := min(scanBlocks, s.blocks-base)
-		b, err := r.read(s, base, n)
+		b, err := r.readOnce(s, base, n)
 		whole := err == nil
 		window = append(window[:0], b...)
 		for i := range n {
 			block := window[min(uint32(len(window)), i*BlockSize):]
 			if !whole { // one by one
-				if block, err = r.read(s, base+i, 1); err != nil {
+				if block, err = r.readOnce(s, base+i, 1); err != nil {
 					r.j.opts.Logger.Warn("a block of the journal cannot be read; no batch is known to be there", "path", s.path, "block", base+i, "err", err)
 					blind = true
 					continue
@@ -139,18 +138,24 @@ func (r *recovery) findBatch(s *segment, from uint32, want func(*batchHeader) bo
 	return 0, false, blind
 }
 
-// read returns n blocks of a segment file, in scratch memory.
+// read returns n blocks of a segment file, in scratch memory. It repeats a failure, which may be transient.
 func (r *recovery) read(s *segment, block, n uint32) ([]byte, error) {
+	b, err := r.readOnce(s, block, n)
+	if errors.Is(err, ErrUnreadable) {
+		return r.readOnce(s, block, n)
+	}
+	return b, err
+}
+
+// readOnce is for searches, because a disk takes seconds for each read of a bad sector.
+func (r *recovery) readOnce(s *segment, block, n uint32) ([]byte, error) {
 	size := int(n) * BlockSize
 	if cap(r.buf) < size {
 		r.buf = vfs.AlignedBytes(size)
 	}
 	b := r.buf[:size]
-	if got, err := s.file.ReadAt(b, int64(block)*BlockSize); got != size {
-		if err == nil {
-			err = io.ErrUnexpectedEOF
-		}
-		return nil, fmt.Errorf("journal: read %s, block %d: %w", s.path, block, err)
+	if err := readFull(s.file, b, block); err != nil {
+		return nil, readError(s, block, err)
 	}
 	return b, nil
 }

@@ -212,7 +212,7 @@ func (j *Journal) openSpillFile(info spillInfo) (_ *spillFile, err error) {
 	if err != nil || crc32.Checksum(index, castagnoli) != info.IndexCRC || len(sums) != int(info.Blocks) {
 		return nil, damage("the index of the spill file is damaged")
 	}
-	f := &spillFile{spillInfo: info, recs: recs, payload: segment{path: path, file: file, out: file, blocks: info.Blocks, sums: sums}}
+	f := &spillFile{spillInfo: info, recs: recs, payload: segment{path: path, file: file, out: file, blocks: info.Blocks, sums: sums, spilled: recs}}
 	places := map[share]int{}
 	for i := range recs {
 		key := share{volume: recs[i].Volume, generation: recs[i].loc.Segment}
