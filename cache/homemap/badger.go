@@ -333,9 +333,10 @@ func memTableBytes(dir string, bytes int64) (int64, error) {
 }
 
 func openDB(dir string, o BadgerOptions) (db *badger.DB, err error) {
+	defer panicOnFault()()
 	defer func() {
 		if r := recover(); r != nil {
-			db, err = nil, fmt.Errorf("%w: open %s: %v", ErrDamaged, dir, r)
+			db, err = nil, fmt.Errorf("%w: open %s: %w", ErrDamaged, dir, panicError(r))
 		}
 	}()
 	db, err = badger.Open(badger.DefaultOptions(dir).
@@ -468,6 +469,7 @@ func (s *Badger) guard(read func() error) error {
 }
 
 func (s *Badger) recovered(read func() error) (err error) {
+	defer panicOnFault()()
 	defer func() {
 		if r := recover(); r != nil {
 			// A write that fails may leave Badger without a memtable, and reads panic before it has returned.
@@ -480,7 +482,7 @@ func (s *Badger) recovered(read func() error) (err error) {
 			case s.failed != nil:
 				err = s.failed
 			default:
-				err = fmt.Errorf("%w: %s: %v", ErrDamaged, s.dir, r)
+				err = fmt.Errorf("%w: %s: %w", ErrDamaged, s.dir, panicError(r))
 			}
 		}
 	}()
@@ -490,12 +492,15 @@ func (s *Badger) recovered(read func() error) (err error) {
 // Get implements Reader.
 func (s *Badger) Get(volume uuid.UUID, t Table, key uint64, dst []byte) (value []byte, ok bool, err error) {
 	value = dst
-	err = s.guard(func() error {
+	read := func() error {
 		return s.db.View(func(txn *badger.Txn) (err error) {
 			value, ok, err = s.get(txn, volume, t, key, dst)
 			return err
 		})
-	})
+	}
+	if err = s.guard(read); errors.Is(err, errSector) { // the failure may be transient
+		err = s.guard(read)
+	}
 	return value, ok, err
 }
 

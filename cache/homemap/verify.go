@@ -52,9 +52,10 @@ func verifyTable(file string) (err error) {
 	if err != nil {
 		return err
 	}
+	defer panicOnFault()()
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("malformed table: %v", r)
+			err = fmt.Errorf("malformed table: %w", panicError(r))
 		}
 		mf.Close(-1)
 	}()

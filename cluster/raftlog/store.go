@@ -155,6 +155,9 @@ func (s *Store) load(path string) (err error) {
 		if errors.Is(err, bbolterrors.ErrTimeout) {
 			return fmt.Errorf("raftlog: another process has the log open: %w", err)
 		}
+		if errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) {
+			return fmt.Errorf("raftlog: %w", err)
+		}
 		return fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	s.pageSize = s.db.Info().PageSize
@@ -200,7 +203,10 @@ func caught(err *error) func() {
 	faults := debug.SetPanicOnFault(true)
 	return func() {
 		debug.SetPanicOnFault(faults)
-		if p := recover(); p != nil {
+		p := recover()
+		if _, isFault := p.(interface{ Addr() uintptr }); isFault {
+			*err = fmt.Errorf("%w: a sector cannot be read, or the file was cut short: look for device errors in the system log", ErrDamaged)
+		} else if p != nil {
 			*err = fmt.Errorf("%w: %v", ErrDamaged, p)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -254,6 +255,8 @@ func TestDiskFails(t *testing.T) {
 			}
 			if err := s.StoreLogs(entries(101, 101)); !errors.Is(err, ErrFailed) {
 				t.Fatalf("a write that failed: %v", err)
+			} else if name == "memory" && !strings.Contains(err.Error(), "a sector cannot be read") {
+				t.Errorf("the error does not name the cause: %v", err)
 			}
 			if err := s.SetUint64([]byte("x"), 1); !errors.Is(err, ErrFailed) {
 				t.Fatalf("a write after a failure: %v", err)
