@@ -1,7 +1,9 @@
 package cache
 
 import (
+	"crypto/rand"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -23,6 +25,30 @@ func (e *Engine) ProbeDisk() (time.Duration, error) {
 	}
 	took := time.Since(began)
 	return took, errors.Join(err, f.Close())
+}
+
+// ProbeReads returns how long it takes to read one block from the journal's disk, or from the read
+// cache's if that is slower. Calls must not overlap.
+func (e *Engine) ProbeReads() (time.Duration, error) {
+	took, err := e.journal.ProbeRead()
+	if err != nil || e.opt.ReadCacheDir == e.opt.JournalDir || e.opt.ReadCacheBytes <= 0 {
+		return took, err
+	}
+	// The cache's own files are sparse, and a hole is read without the disk.
+	path, block := filepath.Join(e.opt.ReadCacheDir, "cache.probe"), vfs.AlignedBytes(vfs.DirectAlign)
+	f, err := e.opt.FS.OpenFile(path, os.O_RDONLY|vfs.Direct, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		_, _ = rand.Read(block) // it never fails; a file system may store zeros as a hole
+		err = vfs.WriteFile(e.opt.FS, path, block, 0o600)
+		return took, err
+	}
+	if err != nil {
+		return took, nil // without direct I/O, only the page cache would be measured
+	}
+	defer f.Close()
+	began := time.Now()
+	_, err = f.ReadAt(block, 0)
+	return max(took, time.Since(began)), err
 }
 
 // JournalErr returns the error that has made the journal fail, or nil.

@@ -34,6 +34,7 @@ const (
 // their figures are comparable whatever volumes they hold.
 type Latency struct {
 	Sync       Quartiles               `json:"sync,omitzero"`       // on the journal's disk
+	Read       Quartiles               `json:"read,omitzero"`       // on the slower of the journal's and the read cache's disks; zero from older releases
 	Links      map[uuid.UUID]Quartiles `json:"links,omitempty"`     // round trip to each peer
 	Scheduling Quartiles               `json:"scheduling,omitzero"` // how late timers fire, for lack of CPU
 	DiskRate   int64                   `json:"disk_rate,omitempty"` // bytes per second, read and written
@@ -70,6 +71,7 @@ type Prober struct {
 
 	mu                sync.Mutex // guards what follows
 	syncs, scheduling window
+	reads             window
 	links             map[uuid.UUID]window
 	narrow            map[uuid.UUID]time.Time // since when
 	diskRate          int64
@@ -101,7 +103,7 @@ func (m *Member) Probe(syncDisk func() (time.Duration, error)) (*Prober, error) 
 func (p *Prober) Latency() Latency {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l := Latency{Sync: p.syncs.quartiles(), Scheduling: p.scheduling.quartiles(), DiskRate: p.diskRate, Links: map[uuid.UUID]Quartiles{}}
+	l := Latency{Sync: p.syncs.quartiles(), Read: p.reads.quartiles(), Scheduling: p.scheduling.quartiles(), DiskRate: p.diskRate, Links: map[uuid.UUID]Quartiles{}}
 	for peer, w := range p.links {
 		if q := w.quartiles(); q.Low > 0 {
 			l.Links[peer] = q
@@ -216,6 +218,19 @@ func (p *Prober) probeDisk(syncDisk func() (time.Duration, error)) {
 			}
 		})
 	}
+}
+
+// ProbeReads adds the time of reads to the reports. readDisk reads one block around the page cache.
+// Call it once. Close does not wait for readDisk, because the disk may hang.
+func (p *Prober) ProbeReads(readDisk func() (time.Duration, error)) {
+	go func() {
+		for range p.ticks {
+			// A failure is no sample: one bad sector says nothing about speed, and the engine reports those that matter.
+			if took, err := readDisk(); err == nil {
+				p.locked(func() { p.reads = p.reads.with(took) })
+			}
+		}
+	}()
 }
 
 func (p *Prober) probeLink(peer uuid.UUID) {

@@ -117,10 +117,10 @@ func worse(a, b comparison) comparison {
 // compareWithPeers returns the worst comparison: of a node's CPU, its disk or its link. A wait for
 // the CPU is part of the other two, so it raises their limits.
 func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, floor time.Duration) (worst comparison) {
-	var waits, syncs, links []time.Duration
+	var waits, syncs, reads, links []time.Duration
 	for id, r := range reports {
 		if id != node {
-			waits = append(waits, r.Latency.Scheduling.High)
+			waits, reads = append(waits, r.Latency.Scheduling.High), append(reads, r.Latency.Read.High)
 			syncs, links = append(syncs, r.Latency.Sync.High), append(links, r.Latency.bestLink(node).High)
 		}
 	}
@@ -135,6 +135,7 @@ func compareWithPeers(node uuid.UUID, reports map[uuid.UUID]Report, floor time.D
 	}
 	compare("waiting for the CPU", own.Scheduling.Low, waits, 0)
 	compare("a disk sync", own.Sync.Low, syncs, own.Scheduling.High)
+	compare("a disk read", own.Read.Low, reads, own.Scheduling.High)
 	if len(own.Links) > 1 { // a single link does not tell which end is slow
 		compare("a network round trip", own.bestLink(node).Low, links, own.Scheduling.High)
 	}

@@ -15,6 +15,7 @@ import (
 // probed is what a node's probes take in one second, in milliseconds, and how busy it is.
 type probed struct {
 	disk, link, late int
+	read             int // negative: the node is of an older release, and reports none
 	rate, load       int64
 }
 
@@ -32,6 +33,9 @@ func verdictChanges(nodes, seconds int, at func(node, second int) probed) [][]in
 		for i, n := range s.Nodes {
 			p, x := &probers[i], at(i, second)
 			p.syncs, p.scheduling, p.diskRate = p.syncs.with(took(x.disk)), p.scheduling.with(took(x.late)), x.rate
+			if p.reads = p.reads.with(took(x.read)); x.read < 0 {
+				p.reads = nil
+			}
 			if p.links == nil {
 				p.links = map[uuid.UUID]window{}
 			}
@@ -62,6 +66,9 @@ func TestSlowNodeVerdicts(t *testing.T) {
 		blamed          bool
 	}{
 		"disk":                      {3, 1, probed{disk: 200}, true},
+		"reads":                     {3, 1, probed{read: 200}, true},
+		"all read slowly":           {3, 3, probed{read: 200}, false},
+		"busy with reads":           {3, 1, probed{read: 80, rate: 200 << 20}, false},
 		"link":                      {3, 1, probed{link: 30}, true},
 		"two disks of five":         {5, 2, probed{disk: 30}, true},
 		"two links of five":         {5, 2, probed{link: 30}, true},
@@ -93,6 +100,18 @@ func TestSlowNodeVerdicts(t *testing.T) {
 				t.Errorf("%s: the verdict on node %d changes at %v s, want %v", name, node, got, want)
 			}
 		}
+	}
+}
+
+func TestReadsAreNotComparedWithOlderReleases(t *testing.T) {
+	got := verdictChanges(3, 90, func(node, _ int) probed {
+		if node == 0 {
+			return probed{read: 200}
+		}
+		return probed{read: -1}
+	})
+	if len(slices.Concat(got...)) > 0 {
+		t.Errorf("verdicts change at %v s", got)
 	}
 }
 

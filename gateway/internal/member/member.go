@@ -113,6 +113,7 @@ func Open(o Options) (*Member, error) {
 	if err != nil {
 		return nil, errors.Join(err, raft.Close())
 	}
+	m.prober.ProbeReads(o.Engine.ProbeReads)
 	m.calls.UseSegments(link.SmallSegments) // so that health can be gathered from a node that loses large packets
 	m.starts.ready = make(chan struct{}, 1)
 	m.capacities.init()
