@@ -218,7 +218,7 @@ func (h destageHost) Fatal(ctx context.Context, err error) error {
 		return v.integrity.Fenced(err)
 	case errors.Is(err, homemap.ErrDamaged):
 		return v.homeDamaged(err)
-	case errors.Is(err, journal.ErrCorrupt):
+	case errors.Is(err, journal.ErrCorrupt) && !v.replicated: // a cluster moves the volume: see JournalDamage
 		err = fmt.Errorf("%w: %w: destage has stopped; look for device errors in the system log, then stop the gateway and replace the file with an intact "+
 			"copy, or move the journal's directory away, which reopens every volume from its bucket and loses dirty data", ErrDamaged, err)
 		v.stop(StateFailed, err)

@@ -64,6 +64,8 @@ type Engine struct {
 
 	journalGrows atomic.Uint64 // bytes per second, the bits of a float64
 
+	mapsErr atomic.Pointer[error] // see MapsErr
+
 	ahead budget       // what ack=memory has acknowledged and no sync covers yet
 	large budget       // memory of writes above smallWriteBytes, until their sync
 	open  atomic.Int64 // len(volumes)
@@ -170,7 +172,7 @@ func Open(ctx context.Context, opt Options) (*Engine, error) {
 	e.journal, err = journal.Open(journal.Options{
 		FS: opt.FS, Dir: tierOptions.JournalDir, SegmentBytes: opt.SegmentBytes, JournalBytes: opt.JournalBytes,
 		Sink: e, Registerer: opt.Registerer, Logger: opt.Logger, KeepFree: journalKeepsFree, KeepBytes: e.arena.Size() / 2,
-		OnFull: e.announceFull, SpillKeepFree: spillKeepsFree, Now: opt.Clock, CountSlots: func() bool { return e.FormatLevel() >= formatLevel6 },
+		OnFull: e.announceFull, OnDamage: e.noteDamage, SpillKeepFree: spillKeepsFree, Now: opt.Clock, CountSlots: func() bool { return e.FormatLevel() >= formatLevel6 },
 	}, e.replay)
 	if err != nil {
 		return nil, err

@@ -1,8 +1,10 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/zeebo/xxh3"
@@ -35,8 +37,8 @@ const (
 	OutcomeBlocked    Outcome = 3 // it took effect, and the wait for its level ended with ErrBusy
 )
 
-// InDoubtError is the ErrStandby of a write that was journaled before this node stopped serving
-// the volume. Volume.Outcome, on the next owner, tells whether the write survived.
+// InDoubtError is the ErrStandby or disk failure of a write that was journaled before this node stopped
+// serving the volume. Volume.Outcome, on the next owner, tells whether the write survived.
 type InDoubtError struct {
 	Attempt Attempt
 	Err     error
@@ -47,10 +49,13 @@ func (e *InDoubtError) Error() string { return e.Err.Error() }
 // Unwrap returns the cause.
 func (e *InDoubtError) Unwrap() error { return e.Err }
 
-// notTaken marks the ErrStandby of a write that has not reached the journal.
-func notTaken(err error) error {
+// notTaken marks the error of a write that has not reached the journal, if another node may take it.
+func (v *Volume) notTaken(err error) error {
 	if errors.Is(err, ErrStandby) {
 		return ErrNotTaken
+	}
+	if cause := cmp.Or(v.over(), err); v.replicated && IsDiskFailure(cause) {
+		return fmt.Errorf("%w: %w", ErrNotTaken, cause)
 	}
 	return err
 }

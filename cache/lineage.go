@@ -3,7 +3,6 @@ package cache
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/home"
-	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/lineage"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -188,7 +186,7 @@ func (e *Engine) exportRecords(ctx context.Context, dir string, recs []destage.R
 			if len(buf) < whole {
 				buf = make([]byte, whole)
 			}
-			if err := e.journal.ReadAt(p.Loc, 0, buf[:whole]); errors.Is(err, journal.ErrCorrupt) {
+			if err := e.journal.ReadAt(p.Loc, 0, buf[:whole]); isLocalDamage(err) {
 				kind, n = "corrupt", 0
 			} else if err != nil {
 				return err

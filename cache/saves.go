@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // parallelSaves is how many maps are saved at a time. The store commits them with one sync.
@@ -57,6 +58,11 @@ func (e *Engine) saveMaps(ctx context.Context, all []*Volume, gen uint64) (cover
 		}
 		return err
 	})
+	if vfs.IsIOError(err) {
+		e.mapsErr.Store(new(err))
+	} else if err == nil {
+		e.mapsErr.Store(nil)
+	}
 	if saved := e.home.Pages.WrittenBytes() - before; saved >= largeSaveBytes {
 		e.space.nextSave = time.Now().Add(min(time.Duration(saved)*time.Second/saveBytesPerSecond, maxSaveRest))
 	}
@@ -72,4 +78,13 @@ func (v *Volume) covers(gen uint64) func(home.Meta) bool {
 	return func(m home.Meta) bool {
 		return m.Epoch == v.ownership().Epoch && LSN(m.LSN) >= lsn && !m.Loading && m.Lost == v.lost.Load()
 	}
+}
+
+// MapsErr returns the I/O error that has failed the last save of the home maps, or nil. Until a save
+// succeeds, the journal releases no space.
+func (e *Engine) MapsErr() error {
+	if err := e.mapsErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }

@@ -3,7 +3,6 @@ package cache
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -13,14 +12,12 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/cache/extent"
-	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/destage"
 	"github.com/isergate/isergate/cache/internal/gc"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/integrity"
 	"github.com/isergate/isergate/cache/internal/tier"
 	"github.com/isergate/isergate/cache/internal/work"
-	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -98,6 +95,8 @@ type Volume struct {
 
 	lost atomic.Bool // acknowledged writes were lost and no flush has said so yet
 
+	damaged damagedBlocks
+
 	snaps snapshots
 	segs  segments
 	waits waitCounters
@@ -109,10 +108,7 @@ type Volume struct {
 func (v *Volume) over() error { return v.env.Stopped() }
 
 // Spoiled reports whether the volume is out of service because what this node has of it, in its journal or home map, is damaged. Where other nodes have all of it, Engine.Forget and Engine.Replicate begin anew.
-func (v *Volume) Spoiled() bool {
-	err := v.over()
-	return errors.Is(err, journal.ErrCorrupt) || errors.Is(err, homemap.ErrDamaged)
-}
+func (v *Volume) Spoiled() bool { return isLocalDamage(v.over()) }
 
 // unmet describes the time during which the contract does not hold.
 type unmet struct {
@@ -191,6 +187,10 @@ func (v *Volume) Status() Status {
 	}
 	level := v.unmet.level
 	v.mu.RUnlock()
+	if IsDiskFailure(failure.Err) { // the bucket is not to blame
+		s.LastObjectError = ""
+	}
+	_, unreadable := v.JournalDamage()
 	s.Config.SizeBytes = v.size.Load()
 	s.Watermarks = Watermarks{Acked: v.acked.get(), Local: v.local.get(), Quorum: v.quorum.get(), Object: v.object.get()}
 	s.DirtyBytes, s.DirtyBudgetBytes, _ = v.budget.usage()
@@ -213,6 +213,8 @@ func (v *Volume) Status() Status {
 		s.State, s.Reason, s.ContractMet = StateLocked, locked.Error(), false
 	case o != nil:
 		s.State, s.Reason, s.ContractMet = State(o.State), o.Err.Error(), false
+	case unreadable != nil:
+		s.State, s.Reason, s.ContractMet = StateDegraded, unreadable.Error(), false
 	case s.BucketDamage != "":
 		s.State, s.Reason, s.ContractMet = StateDegraded, damage.Err().Error(), false
 	case v.e.space.fileDeleted.Load():

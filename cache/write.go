@@ -176,7 +176,7 @@ func (o *op) appendReplicated() (_ LSN, err error) {
 		err = o.v.rep.Append(o)
 	}
 	if err != nil {
-		return 0, notTaken(err)
+		return 0, o.v.notTaken(err)
 	}
 	return LSN(o.entry.LSN), nil
 }
@@ -253,8 +253,9 @@ func (o *op) journaled(err error, now time.Time) {
 // finishWrite is finish for a write of one record, whose outcome the next owner can find after a failover.
 func (o *op) finishWrite(ctx context.Context, fua bool) error {
 	attempt := Attempt{Epoch: o.entry.Epoch, LSN: LSN(o.entry.LSN), FUA: fua}
+	replicated := o.v.replicated
 	err := o.finish(ctx)
-	if err != nil && errors.Is(err, ErrStandby) {
+	if err != nil && (errors.Is(err, ErrStandby) || replicated && IsDiskFailure(err)) {
 		return &InDoubtError{attempt, err}
 	}
 	return err

@@ -32,7 +32,7 @@ func (v *Volume) Deallocate(ctx context.Context, ranges []Range, fua bool) error
 		}
 		if err != nil {
 			if last == nil {
-				return notTaken(err)
+				return v.notTaken(err)
 			}
 			_ = last.awaitJournal() // no outcome is open when the command ends, with the first error
 			if errors.Is(err, ErrNotTaken) {
@@ -69,7 +69,7 @@ func (v *Volume) WriteSame(ctx context.Context, r Range, block []byte, fua bool)
 	due := v.Due(fua)
 	o, err := v.reserve(ctx, int64(len(block)), nil)
 	if err != nil {
-		return notTaken(err)
+		return v.notTaken(err)
 	}
 	copy(o.mem.bufs[0], block)
 	_, err = o.submit(journal.Record{Kind: journal.KindSame, Offset: uint64(r.Off), Length: uint64(r.Len), PayloadBytes: uint32(len(block))}, due, committer)

@@ -20,7 +20,7 @@ const (
 	CauseBucket Cause = "bucket" // it cannot use a bucket
 	CauseKey    Cause = "key"    // it lacks a master key
 	CauseSpeed  Cause = "speed"  // its CPU, disk or link is far slower than its peers'
-	CauseDisk   Cause = "disk"   // its journal or read cache has failed
+	CauseDisk   Cause = "disk"   // its journal, maps or read cache have failed, or dirty data is unreadable
 )
 
 // The parts of layout.reluctance. A volume moves only to a node with a lower sum.
@@ -35,12 +35,18 @@ const (
 // NeedJournal is the name of the Need with CauseDisk that stands for the journal alone.
 const NeedJournal = "journal"
 
+// NeedJournalData is the name of the Need with CauseDisk that stands for reading dirty data back.
+const NeedJournalData = "journal data"
+
 // refusesWrites reports whether the node's journal is unusable.
 func (v Verdict) refusesWrites() bool { return v.Cause == CauseDisk && v.Name == NeedJournal }
 
 func (v Verdict) reluctance() int {
 	if v.refusesWrites() {
 		return reluctanceRefusing
+	}
+	if v.Cause == CauseDisk && v.Name == NeedJournalData {
+		return reluctanceUnable
 	}
 	switch v.Cause {
 	case CauseLinks, CauseBucket, CauseKey:

@@ -84,6 +84,8 @@ type Status struct {
 	PeersUnreachable string `json:"peers_unreachable,omitempty"`
 	// Slow says why the cluster avoids this node, if its disk or link is slow.
 	Slow string `json:"slow,omitempty"`
+	// DiskError says why a member cannot write its journal, its maps or its Raft log.
+	DiskError string `json:"disk_error,omitempty"`
 	// NarrowLinks has the IDs of the peers to which this node's links pass only small packets.
 	NarrowLinks []string `json:"narrow_links,omitempty"`
 	// RDMA lists the portal addresses that are on RDMA adapters.

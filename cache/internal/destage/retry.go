@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/cache/homemap"
 	"github.com/isergate/isergate/cache/internal/work"
+	"github.com/isergate/isergate/cache/journal"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 	"github.com/isergate/isergate/objectstore/volumelog"
@@ -176,6 +177,9 @@ func (d *Destager) succeeded() {
 func adviceFor(err error) string {
 	if errors.Is(err, homemap.ErrNoSpace) {
 		return "Free space on the disk of the data directory; the gateway keeps trying."
+	}
+	if errors.Is(err, journal.ErrUnreadable) || errors.Is(err, journal.ErrCorrupt) {
+		return "Check the journal's disk; the gateway keeps trying."
 	}
 	return objectstore.Advice(err)
 }

@@ -50,7 +50,7 @@ func New(log *slog.Logger) *Log {
 // eventTypes are those that are counted from the start, with 0: a rate over the first one is seen.
 var eventTypes = map[string][]string{
 	"error": {
-		"budget_fills", "contract_degraded", "contract_unmet", "files_used_up", "home_map_rebuilt", "journal_not_reclaimed", "journal_spill_full", "unknown_volume_in_journal", "unreadable",
+		"budget_fills", "contract_degraded", "contract_unmet", "files_used_up", "home_map_rebuilt", "journal_damaged", "journal_not_reclaimed", "journal_spill_full", "unknown_volume_in_journal", "unreadable",
 		"volume_failed", "volume_fenced", "volume_not_deleted", "volume_not_opened", "writes_lost",
 	},
 	"warning": {

@@ -69,6 +69,7 @@ func Evaluate(in Input) []api.Problem {
 		n := &in.Overview.Nodes[i]
 		if quorum {
 			e.node(n)
+			e.failedDisk(n)
 			e.slowNode(n)
 			e.unfitNode(n)
 			e.narrowLinks(n)
@@ -313,6 +314,9 @@ func (e *evaluation) node(n *api.NodeOverview) {
 	e.down[n.ID] = f.on(n.ID).began(n.DownSince)
 	f.Detail, f.Command = detail, "isergate status"
 	f.Next = "Start it, or repair the network to it, and stop no other node. If it is lost for good, replace it."
+	if n.Status != nil && n.Status.DiskError != "" {
+		what, f.Detail, f.Next = "is not serving because its disk is failing", n.Status.DiskError, diskAdvice
+	}
 	if until := n.MaintenanceUntil; until != nil && e.Overview.Time.Before(*until) {
 		what, f.Severity = "is down for maintenance until "+until.UTC().Format("2006-01-02 15:04 MST"), api.SeverityNotice
 		f.Next, f.Command = "Stop no other node. When this one is back, wait for it there, and end its maintenance.", procedure.Wait+" && isergate cluster resume "+e.name(n.ID)
@@ -559,7 +563,7 @@ func (e *evaluation) volume(v *api.Volume, s *api.VolumeSummary) {
 	case state == cache.StateFenced && takenOver != nil && takenOver.Bucket == v.Bucket:
 		takenOver.affects(v.Name)
 	case outage != nil && (served || state == cache.StateOpening):
-	case creating:
+	case creating, served && e.ownerCannotRead(s):
 	case !served:
 		a, known := notServed[state]
 		if !known {

@@ -87,7 +87,9 @@ var impairments = map[string]advice{
 // some of which it shares.
 func (e *evaluation) faults(node string, faults []api.Fault, volumes map[string]*api.VolumeSummary) {
 	for _, x := range faults {
-		if f := e.fault(x, volumes[x.Volume]); f != nil {
+		if x.Type == journalDamaged {
+			e.damagedJournal(node, x, volumes[x.Volume])
+		} else if f := e.fault(x, volumes[x.Volume]); f != nil {
 			f.on(node).Detail = cmp.Or(f.Detail, x.Text)
 			if !x.Since.IsZero() {
 				f.began(&x.Since)

@@ -58,7 +58,7 @@ var stateEvents = map[api.ProblemCode]string{
 	api.ProblemMirrorBehind:        "mirror_lost_objects",
 	api.ProblemMirrorDiverged:      "mirror_diverged",
 	api.ProblemNodeDown:            "node_down",
-	api.ProblemNodeImpaired:        "rdma_unavailable",
+	api.ProblemNodeImpaired:        "journal_damaged rdma_unavailable",
 	api.ProblemPinFailed:           "volume_not_pinned",
 	api.ProblemRecoveryPointMissed: "recovery_point_missed",
 	api.ProblemScheduleFailing:     "schedule_failing",

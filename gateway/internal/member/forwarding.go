@@ -32,14 +32,14 @@ func (s remote) Away() bool {
 }
 
 // standingBy reports whether this node does not serve the volume now, although its replica has
-// not failed.
+// not failed, or has a successor.
 func (s remote) standingBy() bool {
 	engine := s.v.Engine()
 	if engine == nil {
 		return s.v.OpenErr() == nil
 	}
 	if err := engine.Serving(); err != nil {
-		return errors.Is(err, cache.ErrStandby)
+		return errors.Is(err, cache.ErrStandby) || s.v.AwaitsSuccessor(err)
 	}
 	return !s.serving()
 }

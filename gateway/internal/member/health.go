@@ -36,6 +36,7 @@ func (m *Member) Ready() error {
 // Describe adds the node's membership to its status.
 func (m *Member) Describe(out *api.Status) {
 	out.Member, out.Slow = true, m.Raft.Slow()[m.Raft.ID()]
+	out.DiskError = m.diskError()
 	for peer := range m.prober.Latency().Narrow {
 		out.NarrowLinks = append(out.NarrowLinks, peer.String())
 	}

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,9 @@ func (n needs) Suspects() (all []cluster.Need) {
 	} else if n.checkDisks() != nil {
 		all = append(all, cluster.Need{Cause: cluster.CauseDisk})
 	}
+	if _, err := n.damagedVolumes(); err != nil {
+		all = append(all, cluster.Need{Cause: cluster.CauseDisk, Name: cluster.NeedJournalData})
+	}
 	return all
 }
 
@@ -39,8 +43,11 @@ func (n needs) Check(ctx context.Context, need cluster.Need) error {
 		return n.checkKey(need.Name)
 	case cluster.CauseDisk:
 		n.opt.Engine.CheckJournalFiles() // whatever deleted a peer's files may have run here too
-		if need.Name == cluster.NeedJournal {
+		switch need.Name {
+		case cluster.NeedJournal:
 			return n.checkJournal()
+		case cluster.NeedJournalData:
+			return cmp.Or(n.checkJournalData(), n.checkJournal())
 		}
 		return n.checkDisks()
 	}
@@ -51,6 +58,10 @@ func (n needs) Check(ctx context.Context, need cluster.Need) error {
 func (n needs) Affected(need cluster.Need) (volumes []uuid.UUID) {
 	if need.Cause == cluster.CauseKey {
 		return n.lockedByKey()[need.Name]
+	}
+	if need.Cause == cluster.CauseDisk && need.Name == cluster.NeedJournalData {
+		volumes, _ = n.damagedVolumes()
+		return volumes
 	}
 	for _, v := range n.catalog.State().Volumes {
 		if need.Cause == cluster.CauseDisk || v.Bucket == need.Name {
@@ -96,6 +107,9 @@ func (n needs) checkJournal() error {
 func (n needs) checkDisks() error {
 	if n.hasFault("read_cache_media_failed") {
 		return errors.New("the disk of its read cache has failed")
+	}
+	if err := n.opt.Engine.MapsErr(); err != nil {
+		return fmt.Errorf("its maps cannot be saved: %w", err)
 	}
 	return n.checkJournal()
 }

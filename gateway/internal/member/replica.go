@@ -179,6 +179,11 @@ func (r *replica) Orphaned() bool {
 	return c != nil && r.m.leased() && !slices.ContainsFunc(c.InSync, func(m meta.Member) bool { return online(s, m.Node) })
 }
 
+func (r *replica) Redundant() bool {
+	c := r.configuration()
+	return c != nil && slices.ContainsFunc(c.InSync, func(m meta.Member) bool { return m.Node != r.m.Raft.ID() })
+}
+
 func (r *replica) Claim(o *volumelog.Owner) {
 	s := r.m.Raft.State()
 	for _, node := range s.Nodes {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/isergate/isergate/cluster"
 	"github.com/isergate/isergate/iser/iscsi"
 )
 
@@ -20,6 +21,8 @@ func (m *Member) watchSessions(server *iscsi.Server) {
 		switch {
 		case expelled:
 			why = "this node is no longer a cluster member"
+		case m.Raft.Status().Health == cluster.Failed && !m.leased(): // it will never learn of the next owner
+			why = "this node's part in the cluster has failed"
 		case stalled < time.Second || m.leased():
 			clear(ended)
 			return

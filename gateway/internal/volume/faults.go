@@ -17,3 +17,13 @@ func (s *Set) SnapshotFaults() (faults []api.Fault) {
 	}
 	return faults
 }
+
+// JournalFaults lists the volumes with dirty data that this node's journal cannot return.
+func (s *Set) JournalFaults() (faults []api.Fault) {
+	for _, v := range s.opt.Engine.Volumes() {
+		if since, err := v.JournalDamage(); err != nil {
+			faults = append(faults, api.Fault{Type: "journal_damaged", Volume: v.ID().String(), Since: since.UTC(), Text: err.Error()})
+		}
+	}
+	return faults
+}

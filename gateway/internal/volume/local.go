@@ -208,6 +208,7 @@ func (*localCopy) Assigned() bool                   { return true }
 func (*localCopy) Leased() bool                     { return true }
 func (*localCopy) Owned(context.Context) bool       { return true }
 func (*localCopy) Orphaned() bool                   { return false }
+func (*localCopy) Redundant() bool                  { return false }
 func (*localCopy) Claim(*volumelog.Owner)           {}
 func (*localCopy) Paths(*scsi.Options)              {}
 func (*localCopy) Describe(*api.Volume)             {}

@@ -68,6 +68,8 @@ type Copy interface {
 	Owned(context.Context) bool
 	// Orphaned reports whether no node with all of the volume's data is online.
 	Orphaned() bool
+	// Redundant reports whether another node is in sync, and so has all of the volume's data.
+	Redundant() bool
 
 	// Claim adds the other nodes that may have written the volume's objects for this site.
 	Claim(*volumelog.Owner)

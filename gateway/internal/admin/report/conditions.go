@@ -16,6 +16,7 @@ func (a *Service) conditions(sessions []api.Session) *api.Conditions {
 	}
 	c.Reach = a.opt.Buckets.Reach()
 	c.Faults = slices.Concat(a.opt.Events.Faults(), a.collectionFaults(), a.opt.Buckets.Faults(), a.opt.Volumes.SnapshotFaults(), a.opt.Frontend.Faults(), a.jobFaults())
+	c.Faults = append(c.Faults, a.opt.Volumes.JournalFaults()...)
 	for _, s := range sessions {
 		if since, known := c.Hosts[s.Initiator]; !s.Discovery && (!known || s.Started.Before(since)) {
 			c.Hosts[s.Initiator] = s.Started
