@@ -46,6 +46,15 @@ type Entry interface {
 	Abandon()
 }
 
+// current is the last step of a command that may have waited. It returns ErrStandby unless this node
+// may answer for the volume now.
+func (v *Volume) current() error {
+	if !v.replicated {
+		return nil
+	}
+	return v.rep.Current()
+}
+
 type epochKey struct{}
 
 // InEpoch returns a context for commands that another node has taken for an epoch of a volume that several hold: in another one they write nothing, and end with ErrStandby.

@@ -380,7 +380,10 @@ func (v *Volume) Flush(ctx context.Context) error {
 		return err
 	}
 	// What the journal has is readable before its writer has been answered.
-	return v.reach(ctx, v.policy.Load().Flush, max(v.acked.get().LSN, v.local.get().LSN))
+	if err := v.reach(ctx, v.policy.Load().Flush, max(v.acked.get().LSN, v.local.get().LSN)); err != nil {
+		return err
+	}
+	return v.current()
 }
 
 // ReportLoss returns ErrLostWrites, once, after acknowledged writes were lost. The caller must fail

@@ -281,6 +281,9 @@ func (o *op) finish(ctx context.Context) error {
 	if v.replicated && term != v.offices.Load() { // the record at lsn may be another owner's by now
 		return ErrStandby
 	}
+	if !isNote && v.current() != nil { // the lease may have lapsed while the journal synced
+		return ErrStandby
+	}
 	v.assertReached(lsn)
 	v.acked.advance(lsn, time.Now())
 	return nil
