@@ -128,7 +128,7 @@ func (m *Member) answered() error {
 }
 
 // leaseLength returns the lease that the site's disks need now.
-func (m *Member) leaseLength() time.Duration { return m.Pace().Lease(m.opt.Lease) }
+func (m *Member) leaseLength() time.Duration { return m.leasePace().Lease(m.opt.Lease) }
 
 // renewSoon makes keepLease renew without waiting for its timer.
 func (m *Member) renewSoon() {

@@ -1,25 +1,32 @@
 package cluster
 
 import (
+	"context"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
-// withLongLease stalls all journals until a follower has a long lease. endStall returns once
+// withLongLease slows all journals until a follower has a long lease. endStall returns once
 // that node has the usual pace again.
 func withLongLease(t *testing.T) (f *farm, n *node, endStall func()) {
 	f = founded(t, 3)
 	n = without(f.nodes, f.leader(f.nodes...))[0]
-	stall := make(chan struct{})
+	stall, end := context.WithCancel(t.Context())
 	for _, x := range f.nodes {
 		go func() {
-			_ = x.member.pace.journal.measure(1, func() error { <-stall; return nil })
-			_ = x.member.pace.journal.measure(1, func() error { return nil })
+			for stall.Err() == nil {
+				_ = x.member.pace.journal.measure(1, func() error { return backoff.Sleep(stall, 2*time.Second) })
+			}
+			for range x.member.pace.journal.samples {
+				_ = x.member.pace.journal.measure(1, func() error { return nil })
+			}
 		}()
 	}
 	f.until("a long lease", func() bool { return n.member.Lease().Left(time.Now()) >= 20*n.opt.Lease })
 	return f, n, func() {
-		close(stall)
+		end()
 		f.until("the usual pace", func() bool { return n.member.leaseLength() == n.opt.Lease })
 	}
 }

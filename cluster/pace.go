@@ -54,6 +54,10 @@ func (p Pace) atLeast(usual, syncs time.Duration) time.Duration {
 // disks are fast.
 func (m *Member) Pace() Pace { return Pace(m.pace.site.Load()) }
 
+// leasePace is Pace without stalls. A timeout may rise at once, because it falls again with the pace,
+// but nobody can take a long lease back from a node that has died.
+func (m *Member) leasePace() Pace { return Pace(m.pace.steady.Load()) }
+
 // commitPace is Pace, or that of the leader's log if it is slower: each entry passes that disk. It
 // lengthens the wait for a command, but no lease.
 func (m *Member) commitPace() Pace { return max(m.Pace(), Pace(m.pace.leader.Load())) }
@@ -90,6 +94,7 @@ func (m *Member) withPacedTimeout(ctx context.Context, usual, syncs time.Duratio
 type paceTracker struct {
 	log, journal syncMeter
 	site, leader atomic.Int64 // see Member.Pace and Member.commitPace
+	steady       atomic.Int64 // see Member.leasePace
 	probing      atomic.Bool  // the log's disk is being probed
 
 	mu      sync.Mutex // guards what follows
@@ -107,11 +112,20 @@ type peerPace struct {
 type paceMessage struct {
 	Log     time.Duration `json:"log_ns"`
 	Journal time.Duration `json:"journal_ns"`
+	// Stall is the part of the slower figure that is due to stalls. Older releases send none, so
+	// their whole figure counts as steady.
+	Stall time.Duration `json:"stall_ns,omitempty"`
 }
 
 func (p paceMessage) slowest() time.Duration { return max(p.Log, p.Journal) }
 
-func (t *paceTracker) own() paceMessage { return paceMessage{t.log.estimate(), t.journal.estimate()} }
+func (p paceMessage) steady() time.Duration { return p.slowest() - p.Stall }
+
+func (t *paceTracker) own() paceMessage {
+	p := paceMessage{Log: t.log.estimate(), Journal: t.journal.estimate()}
+	p.Stall = max(0, p.slowest()-max(t.log.steady(), t.journal.steady()))
+	return p
+}
 
 // slowSync is the sync time from which nodes compare their disks. It fills the shortest timeout.
 func (o *Options) slowSync() time.Duration { return o.Heartbeat / commitSyncs }
@@ -153,11 +167,12 @@ func (m *Member) updatePace() (alarmed bool) {
 	m.notePaceLocked(m.node, own)
 	if time.Since(t.alarmed) > m.opt.Heartbeat {
 		t.site.Store(0)
+		t.steady.Store(0)
 		t.leader.Store(0)
 		maps.DeleteFunc(t.peers, func(_ uuid.UUID, p peerPace) bool { return !p.asking })
 		return false
 	}
-	var reachable []time.Duration
+	var reachable, steady []time.Duration
 	voters := 0
 	for _, s := range servers {
 		node := nodeOf(s)
@@ -168,7 +183,7 @@ func (m *Member) updatePace() (alarmed bool) {
 		if s.Suffrage == raft.Voter {
 			voters++
 			if m.paceIsCurrent(p) {
-				reachable = append(reachable, p.slowest())
+				reachable, steady = append(reachable, p.slowest()), append(steady, p.steady())
 			}
 		}
 		if node != m.node && !p.asking {
@@ -179,6 +194,7 @@ func (m *Member) updatePace() (alarmed bool) {
 	}
 	if len(servers) > 0 { // otherwise Raft is restarting, and the last pace stays
 		t.site.Store(int64(majoritySync(reachable, voters)))
+		t.steady.Store(int64(majoritySync(steady, voters)))
 		p := t.peers[leader]
 		if !m.paceIsCurrent(p) {
 			p.Log = 0

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -119,4 +120,12 @@ func TestExtension(t *testing.T) {
 			t.Error("an expired lease was extended")
 		}
 	})
+}
+
+// An older release does not tell stalls from slow syncs, and its slow disk must still lengthen leases.
+func TestSyncTimesOfAnOlderReleaseCountAsSteady(t *testing.T) {
+	var p paceMessage
+	if err := json.Unmarshal([]byte(`{"log_ns":700,"journal_ns":900}`), &p); err != nil || p.steady() != 900 {
+		t.Errorf("the steady time is %v (%v), want 900ns", p.steady(), err)
+	}
 }

@@ -36,3 +36,37 @@ func TestSyncMeter(t *testing.T) {
 		expect("once the slow ones are old", time.Millisecond, time.Millisecond)
 	})
 }
+
+func TestSteadySyncTime(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		const fast, slow = time.Millisecond, time.Second
+		var s syncMeter
+		sync := func(times ...time.Duration) {
+			for _, d := range times {
+				_ = s.measure(1, func() error { time.Sleep(d); return nil })
+			}
+		}
+		expect := func(when string, want time.Duration) {
+			if got := s.steady(); got != want {
+				t.Errorf("%s: the steady time is %v, want %v", when, got, want)
+			}
+		}
+		sync(fast, fast, fast)
+		for range 2 {
+			for range 3 {
+				go sync(slow)
+			}
+			time.Sleep(slow + fast)
+			expect("after a stall that has delayed several operations", fast)
+		}
+		time.AfterFunc(slow/2, func() { expect("during the third slow operation", slow/2) })
+		sync(slow)
+		expect("after it", slow)
+		sync(10 * slow)
+		expect("after a stall of a slow disk", slow)
+		sync(slow, fast, slow, fast, slow, fast)
+		expect("while slow and fast operations alternate", slow)
+		time.Sleep(slowSyncMemory)
+		expect("once the slow ones are old", fast)
+	})
+}
