@@ -84,6 +84,7 @@ func (m *Member) detect(peers contacts) {
 	}
 	var silent []uuid.UUID
 	majority := peers.hearsMajority(servers)
+	m.inTouch.Store(majority)
 	for _, s := range servers {
 		node := nodeOf(s)
 		if c, unheard := peers[node]; unheard {

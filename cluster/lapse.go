@@ -16,6 +16,8 @@ const (
 	minLapse = time.Second
 	// lapsesTimeout bounds the wait for the peers' lapses.
 	lapsesTimeout = 3 * time.Second
+	// shortLapse is how long a node without a lease expects a renewal, if it knows of nothing against it.
+	shortLapse = 5 * time.Second
 )
 
 // Lapse is a time in which a node had no lease, and so served no volumes.
@@ -43,6 +45,23 @@ type lapses struct {
 	stallLog
 	held  bool      // the process has held a lease
 	began time.Time // of a lapse that a late renewal has not ended; otherwise zero
+}
+
+// MayBeReplaced reports whether the node has no lease, and should expect others to take over its
+// volumes. It is false during a short lapse that a renewal is likely to end. This is advice on when
+// to send hosts to other nodes: only the lease permits an answer.
+func (m *Member) MayBeReplaced() bool {
+	now := time.Now()
+	left, recorded := m.Lease().Left(now), m.State().Lease(m.node)
+	switch {
+	case left > 0:
+		return false
+	case left < -shortLapse, recorded == nil, recorded.Expired:
+		return true
+	case m.engine.Load() == nil: // without Raft, the node would not learn of an expiry
+		return !m.tolerated.Load().Holds(now)
+	}
+	return !m.inTouch.Load()
 }
 
 // noteRenewal records how much was left of the previous lease when a new one replaced it, and the

@@ -168,6 +168,7 @@ func (m *Member) renewLease() error {
 	m.leasing.Lock()
 	defer m.leasing.Unlock()
 	m.prolongLocked(l)
+	m.tolerated.Store(&Lease{From: l.From, Length: max(grace(l.Length), m.opt.slowNodeTimeout())})
 	if l.Length >= 2*m.opt.Lease {
 		m.slowLog.Do(func() {
 			m.opt.Logger.Warn("disk syncs are slow, so leases and failovers take longer", "sync", (l.Length / leaseSyncs).Round(time.Millisecond), "lease", l.Length.Round(time.Second))

@@ -58,7 +58,8 @@ type Member struct {
 	pace       paceTracker
 	extensions extensions
 	silent     atomic.Pointer[silentSet]
-	pinging    sync.Map // has the peers that owe the answer to a ping
+	inTouch    atomic.Bool // a majority was heard, as of the detector's last tick
+	pinging    sync.Map    // has the peers that owe the answer to a ping
 	rounds     rounds
 	lock       []byte // see lockName; nil if it is unknown
 
@@ -74,6 +75,7 @@ type Member struct {
 
 	published atomic.Pointer[published]
 	lease     atomic.Pointer[Lease]
+	tolerated atomic.Pointer[Lease]         // how long a leader that hears this node waits for its next renewal
 	margin    atomic.Pointer[time.Duration] // see LeastMargin
 	engine    atomic.Pointer[engine]        // nil while Raft does not run
 	trouble   atomic.Pointer[trouble]
@@ -130,6 +132,7 @@ func Open(o Options) (*Member, error) {
 	m.copied, m.markCopied = context.WithCancelCause(context.Background())
 	m.published.Store(&published{new(meta.State), make(chan struct{})})
 	m.lease.Store(new(Lease))
+	m.tolerated.Store(new(Lease))
 	m.silent.Store(&silentSet{changed: make(chan struct{})})
 	m.slowLog.Interval = 10 * time.Minute
 	m.pace.peers, m.extensions.promised = map[uuid.UUID]peerPace{}, map[uuid.UUID]time.Time{}

@@ -9,6 +9,7 @@ var (
 	simulation  = test{pkg: "./objectstore/volumelog", run: "TestSimulation$", args: []string{"-sim.seeds", "1000"}}
 
 	stalledCommit = test{pkg: "./gateway/internal/scenario/cluster", run: "TestStalledSolitaryCommitStopsNothingElse"}
+	shortLapse    = test{pkg: "./gateway/internal/scenario/cluster", run: "TestShortLapseDropsNoSession"}
 )
 
 func journal(run string) test   { return test{pkg: "./cache/journal", run: run} }
@@ -332,6 +333,43 @@ var mutants = []mutant{
 		from: "if j.skipsThread(bytes) {",
 		to:   "if j.mu.Lock(); true {\n\t\t\tdefer j.mu.Unlock()",
 		test: stalledCommit,
+	},
+
+	// No command is answered without a lease (M6).
+	{
+		name: "a write that has waited for the journal is answered without a lease",
+		file: "cache/write.go",
+		from: "if !isNote && v.current() != nil {",
+		to:   "if false {",
+		test: shortLapse,
+	},
+	{
+		name: "a write that has waited for the journal is answered in a later epoch",
+		file: "cache/write.go",
+		from: "if v.replicated && term != v.offices.Load() {",
+		to:   "if term == 0 && false {",
+		test: engine("TestWriteThatOutlastsItsLeaseIsInDoubt"),
+	},
+	{
+		name: "a read from memory is answered without a lease",
+		file: "cache/read.go",
+		from: "err = v.rep.Current()",
+		to:   "",
+		test: engine("TestNoAnswerWithoutALease"),
+	},
+	{
+		name: "a flush is answered without a lease",
+		file: "cache/volume.go",
+		from: "return v.current()",
+		to:   "return nil",
+		test: engine("TestNoAnswerWithoutALease"),
+	},
+	{
+		name: "an owner executes local and forwarded commands during a lapse",
+		file: "cluster/replicator/volume.go",
+		from: " && v.r.leaseOf(w, now).Holds(now)",
+		to:   "",
+		test: shortLapse,
 	},
 
 	// Nothing of an older owner reaches the bucket (P4).

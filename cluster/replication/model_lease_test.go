@@ -11,6 +11,7 @@ var leaseChecks = []modelCheck{
 	{caught, "L3 a copy of the lease is trusted", "lease", "BUG_COPY_TRUSTED", false},
 	{caught, "L4 one promise is enough", "lease", "EXTENSIONS BUG_ONE_PROMISE", false},
 	{caught, "L4 extended after its end", "lease", "EXTENSIONS BUG_EXTENDED_AFTER_THE_END", false},
+	{caught, "L5 a renewal is used before it is applied", "lease", "BUG_RENEWAL_NOT_APPLIED", false},
 	{reached, "a takeover while a renewal is in flight", "lease", "GOAL=(takenOver&&revision==2&&status[0]==SENT&&left[0]>0)", false},
 }
 

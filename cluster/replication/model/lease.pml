@@ -83,7 +83,11 @@ inline lose(s) { status[s] == SENT && awaited != s; clear(s) }
 
 inline answer() {
 	awaited != NONE && status[awaited] == DECIDED;
+#ifdef BUG_RENEWAL_NOT_APPLIED
+	knownRevision = revision;
+#else
 	learn();
+#endif
 #ifdef BUG_SHORTENED_AFTER_THE_ANSWER
 	held = left[awaited];
 #else

@@ -11,8 +11,10 @@ import (
 // sessionPoll is how often a node of a cluster looks whether initiators wait for it that others could serve.
 const sessionPoll = 200 * time.Millisecond
 
-// watchSessions ends sessions that others can serve and this node cannot, nor tell their initiators so: all when the cluster goes on without it; and when it has no lease any more, those whose commands the journal's device
-// holds. With commands that other nodes have forwarded it ends the connection, and they tell.
+// watchSessions ends sessions that other nodes can serve, if this node cannot tell their initiators
+// so. It ends all sessions when the node is no longer a member. While the journal's device holds
+// commands, it ends their sessions once the node may be replaced, but not during a short lapse of
+// its lease. For forwarded commands it ends the connection, and the forwarder tells the initiator.
 func (m *Member) watchSessions(server *iscsi.Server) {
 	ended := make(map[uint16]bool)
 	m.term.Tick(sessionPoll, func(ctx context.Context) {
@@ -23,7 +25,7 @@ func (m *Member) watchSessions(server *iscsi.Server) {
 			why = "this node is no longer a cluster member"
 		case m.Raft.Status().Health == cluster.Failed && !m.leased(): // it will never learn of the next owner
 			why = "this node's part in the cluster has failed"
-		case stalled < time.Second || m.leased():
+		case stalled < time.Second || !m.Raft.MayBeReplaced():
 			clear(ended)
 			return
 		}
