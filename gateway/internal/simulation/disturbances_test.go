@@ -200,17 +200,8 @@ func (l *hostLoad) stallDisk() {
 	}
 	time.Sleep(length)
 	l.checkPauses(afterSlowDisk)
-	wait := l.upTo(4 * time.Second)
-	time.Sleep(wait)
-	n, bound := l.victim(), afterSlowDeath
-	// A stall of all disks lengthens the leases, and the nodes have a second to give them back.
-	if len(stalled) > 1 && wait < time.Second {
-		held := n.Gateway().Parts.Member.Raft.State().Lease(n.ID()).Length
-		bound = pauseBound{"a death just after all disks stalled", func(usual time.Duration) time.Duration {
-			return max(afterSlowDeath.limit(usual), afterDeath.limit(held))
-		}}
-	}
-	l.killNode(n, bound)
+	time.Sleep(l.upTo(4 * time.Second))
+	l.killNode(l.victim(), afterSlowDeath)
 }
 
 // slowDisk slows the syncs of one node for seconds. Then that node dies, or its disk recovers and any

@@ -160,7 +160,7 @@ func (l *hostLoad) checkPauses(b pauseBound) {
 				waiting = waiting || !v.written.After(began)
 			}
 		})
-		waiting = waiting && slices.Max(pauses) < bound+time.Minute // go on beyond the bound, to report the length
+		waiting = waiting && slices.Max(pauses) < time.Minute // go on beyond the bound, to report the length
 	}
 	l.tracef("%s: after %s, writes have paused for %v", l.site.Name, b.after, pauses)
 	for i, pause := range pauses {
