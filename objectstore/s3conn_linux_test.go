@@ -24,7 +24,8 @@ func TestUploadBypassesTheScheduler(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	p := &progress{timer: time.NewTimer(time.Hour), ctx: t.Context()}
+	p := (&watchdog{stall: time.Hour}).watch(t.Context())
+	defer p.stop()
 	u := &watchedUpload{p: p, memory: make([]byte, 1024), left: 1024}
 
 	var events bytes.Buffer

@@ -121,7 +121,8 @@ func TestRevokedMemoryIsNotLent(t *testing.T) {
 func TestPartialWritesAreProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const stall = time.Second
-		p := &progress{timer: time.NewTimer(stall), stall: stall, least: leastRate, ctx: t.Context()}
+		p := (&watchdog{stall: stall}).watch(t.Context())
+		defer p.stop()
 		c := &uploadConn{socket: hookedSocket{write: func(f func(uintptr) bool) error {
 			time.Sleep(stall / 2)
 			f(0)
@@ -131,10 +132,8 @@ func TestPartialWritesAreProgress(t *testing.T) {
 			if _, err := c.writeSome(p, func(int) (int, error) { return leastRate, nil }); err != nil {
 				t.Fatal(err)
 			}
-			select {
-			case <-p.timer.C:
+			if p.ctx.Err() != nil {
 				t.Fatal("a slow upload counts as stalled")
-			default:
 			}
 		}
 	})

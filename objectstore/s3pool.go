@@ -87,6 +87,7 @@ type attempt struct {
 	timer     *time.Timer
 	probing   bool // conn has busyKeepAlive
 	suspected bool
+	acked     uint64 // socketState.acked at the last check; 0 before the first
 }
 
 // watch is called again if net/http repeats the request on another connection.
@@ -101,7 +102,7 @@ func (a *attempt) watch(got httptrace.GotConnInfo) {
 		if a.timer != nil {
 			a.timer.Stop()
 		}
-		a.conn, a.began, a.probing = upload.tcp, time.Now(), false
+		a.conn, a.began, a.probing, a.acked = upload.tcp, time.Now(), false, 0
 		a.timer = time.AfterFunc(checkEvery, a.check)
 	}
 }
@@ -116,6 +117,10 @@ func (a *attempt) check() {
 	if err != nil {
 		return // the watchdog still bounds the request
 	}
+	if p := progressOf(a.ctx); p != nil && a.acked > 0 && state.acked > a.acked {
+		p.acknowledge(int64(state.acked - a.acked))
+	}
+	a.acked = state.acked
 	if !a.probing {
 		a.probing = a.conn.SetKeepAliveConfig(busyKeepAlive) == nil
 	}
@@ -178,6 +183,7 @@ type socketState struct {
 	unanswered int           // retransmissions or probes in a row
 	silence    time.Duration // since the peer's last packet
 	roundTrip  time.Duration
+	acked      uint64 // bytes since the connection began
 }
 
 func readSocketState(c *net.TCPConn) (socketState, error) {
@@ -194,6 +200,7 @@ func readSocketState(c *net.TCPConn) (socketState, error) {
 		unanswered: int(max(info.Retransmits, info.Probes)),
 		silence:    time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond,
 		roundTrip:  time.Duration(info.Rtt) * time.Microsecond,
+		acked:      info.Bytes_acked,
 	}, nil
 }
 

@@ -187,12 +187,12 @@ func TestSocketStateDead(t *testing.T) {
 		age   time.Duration
 		dead  bool
 	}{
-		"forgotten":                  {socketState{4, 25 * s, s / 20}, 5 * s, true},
-		"idle time does not count":   {socketState{3, 25 * s, 0}, 2 * s, false},
-		"one lost window probe":      {socketState{1, 20 * s, 0}, 25 * s, false},
-		"long queue in the uplink":   {socketState{8, 9 * s, 3 * s}, 9 * s, false},
-		"losses late in a long PUT":  {socketState{5, 20 * s, s / 20}, 80 * s, false},
-		"forgotten during a request": {socketState{5, 7 * s, s / 20}, 10 * s, true},
+		"forgotten":                  {socketState{4, 25 * s, s / 20, 0}, 5 * s, true},
+		"idle time does not count":   {socketState{3, 25 * s, 0, 0}, 2 * s, false},
+		"one lost window probe":      {socketState{1, 20 * s, 0, 0}, 25 * s, false},
+		"long queue in the uplink":   {socketState{8, 9 * s, 3 * s, 0}, 9 * s, false},
+		"losses late in a long PUT":  {socketState{5, 20 * s, s / 20, 0}, 80 * s, false},
+		"forgotten during a request": {socketState{5, 7 * s, s / 20, 0}, 10 * s, true},
 	} {
 		if got := c.state.dead(c.age); got != c.dead {
 			t.Errorf("%s: dead is %v", name, got)

@@ -2,12 +2,12 @@ package objectstore
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,7 +25,7 @@ func newTransport(client *awshttp.BuildableClient, o Options) *pool {
 	dialUploadConns(t, dialer)
 	t.MaxIdleConns = o.Connections
 	t.MaxIdleConnsPerHost = o.Connections
-	t.ResponseHeaderTimeout = o.ResponseHeaderTimeout
+	t.ResponseHeaderTimeout = 0 // the watchdog counts it from when the socket has sent the request
 	t.ReadBufferSize = 64 << 10
 	t.WriteBufferSize = 64 << 10
 	// One connection for all requests would line them up; S3 speaks HTTP/1.1.
@@ -58,29 +58,40 @@ const maxReason = 64 << 10
 
 // watchdog aborts a request when less than leastRate of its body or of the answer's body moves for
 // the stall time. Such a transfer otherwise lasts until the caller's context ends;
-// faster ones, however slow, must not be cut.
+// faster ones, however slow, must not be cut. Requests that share a thin link need that rate only together.
 type watchdog struct {
 	next          http.RoundTripper
 	stall, header time.Duration
+
+	requests, moved atomic.Int64 // those in flight, and the bytes of all so far
 }
 
 // stalledError is the cause of an aborted request.
-type stalledError struct{ after time.Duration }
+type stalledError struct {
+	after      time.Duration
+	unanswered bool // the store has had the whole request
+}
 
 func (e *stalledError) Error() string {
+	if e.unanswered {
+		return fmt.Sprintf("timeout awaiting response headers for %v", e.after)
+	}
 	return fmt.Sprintf("no progress, or less than %d bytes/s, for %v", leastRate, e.after)
 }
 
+// Timeout implements net.Error.
+func (e *stalledError) Timeout() bool { return e.unanswered }
+
+// Temporary implements net.Error.
+func (e *stalledError) Temporary() bool { return true }
+
 // RoundTrip implements http.RoundTripper.
 func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancelCause(req.Context())
-	stalled := &stalledError{w.stall}
-	timer := time.AfterFunc(w.stall, func() { cancel(stalled) })
-	p := &progress{timer: timer, stall: w.stall, least: int64(leastRate * w.stall.Seconds()), ctx: ctx, stop: func() { timer.Stop(); cancel(nil) }}
-
+	p := w.watch(req.Context())
+	ctx := httptrace.WithClientTrace(p.ctx, &httptrace.ClientTrace{WroteRequest: func(httptrace.WroteRequestInfo) { p.enter(answerPhase) }})
 	out := req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {
-		upload := &watchedUpload{body: req.Body, p: p, left: req.ContentLength, whole: w.stall + w.header}
+		upload := &watchedUpload{body: req.Body, p: p, left: req.ContentLength}
 		// The length differs if the SDK has framed the body to append a checksum. A refresh of
 		// credentials shares the context, but is no PUT.
 		if memory, _ := ctx.Value(putBody{}).([]byte); req.Method == http.MethodPut && int64(len(memory)) == req.ContentLength {
@@ -95,14 +106,14 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 	} else {
 		// Nothing to upload: connecting comes first, then the wait for the answer.
-		p.extend(w.stall + w.header)
+		p.enter(flushPhase)
 	}
 	resp, err := w.next.RoundTrip(out)
 	if err != nil {
 		p.stop()
 		return nil, p.cause(err)
 	}
-	p.extend(w.stall)
+	p.enter(downloadPhase)
 	resp.Body = &watchedBody{ReadCloser: resp.Body, p: p}
 	if err := decompress(resp); err != nil {
 		resp.Body.Close()
@@ -118,46 +129,11 @@ func (w *watchdog) RoundTrip(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// progress is the timer of one request.
-type progress struct {
-	timer *time.Timer
-	stall time.Duration
-	least int64        // bytes that move the deadline
-	moved atomic.Int64 // bytes since the deadline was moved
-	ctx   context.Context
-	stop  func()
-}
-
-// move counts bytes, and moves the deadline when they are enough.
-func (p *progress) move(n int) {
-	if p.moved.Add(int64(n)) >= p.least {
-		p.extend(p.stall)
-	}
-}
-
-// extend moves the deadline, unless it has passed.
-func (p *progress) extend(d time.Duration) {
-	p.moved.Store(0)
-	if p.ctx.Err() == nil {
-		p.timer.Reset(d)
-	}
-}
-
-// cause replaces a bare cancellation by what caused it.
-func (p *progress) cause(err error) error {
-	var stalled *stalledError
-	if err != nil && err != io.EOF && errors.As(context.Cause(p.ctx), &stalled) {
-		return stalled
-	}
-	return err
-}
-
 // watchedUpload is the body of a request until its RoundTrip has returned. A transport may go on sending after that, when the
 // request was given up or answered early; by then the memory holds something else.
 type watchedUpload struct {
-	p     *progress
-	whole time.Duration // deadline once all was read
-	turn  fair.Yielder
+	p    *progress
+	turn fair.Yielder
 
 	mu      sync.Mutex // held while the body's memory is read
 	body    io.ReadCloser
@@ -215,18 +191,16 @@ func (u *watchedUpload) Read(b []byte) (n int, err error) {
 		n, err = u.body.Read(b)
 	}
 	u.left -= int64(n)
+	u.p.move(n)
 	if u.left <= 0 || err != nil {
-		u.p.extend(u.whole)
-	} else {
-		u.p.move(n)
+		u.p.enter(flushPhase)
 	}
 	return n, err
 }
 
 type watchedBody struct {
 	io.ReadCloser
-	p    *progress
-	once sync.Once
+	p *progress
 }
 
 func (b *watchedBody) Read(p []byte) (int, error) {
@@ -234,14 +208,14 @@ func (b *watchedBody) Read(p []byte) (int, error) {
 	b.p.move(n)
 	if err != nil {
 		err = b.p.cause(err)
-		b.once.Do(b.p.stop)
+		b.p.stop()
 	}
 	return n, err
 }
 
 func (b *watchedBody) Close() error {
 	err := b.ReadCloser.Close()
-	b.once.Do(b.p.stop)
+	b.p.stop()
 	return err
 }
 
