@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/internal/transfer"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
@@ -32,9 +34,12 @@ var _ headerKeeper = (*cache.Replica)(nil)
 const HeadersProtocol = "headers-1"
 
 const (
-	headersTimeout = 2 * time.Second
-	headersRedial  = 10 * time.Second // after an owner has refused the connection
-	headersBatch   = 1 << 20          // bytes after which a response ends
+	headersTimeout = 2 * time.Second // without progress; a replica then reads the bucket
+	// A full socket takes more only when a third of it is free, so the owner waits for longer.
+	headersSendTimeout = 30 * time.Second
+	headersPiece       = 64 << 10
+	headersRedial      = 10 * time.Second // after an owner has refused the connection
+	headersBatch       = 1 << 20          // bytes after which a response ends
 )
 
 type headersRequest struct {
@@ -49,6 +54,22 @@ func writeHeaders(w io.Writer, headers [][]byte) error {
 		_, _ = buffered.Write(h)
 	}
 	return buffered.Flush()
+}
+
+// pieceWriter gives each piece of a response its own deadline, so that a slow link does not cut it off.
+type pieceWriter struct{ conn net.Conn }
+
+func (w pieceWriter) Write(b []byte) (written int, _ error) {
+	for piece := range slices.Chunk(b, headersPiece) {
+		if err := w.conn.SetWriteDeadline(time.Now().Add(headersSendTimeout)); err != nil {
+			return written, err
+		}
+		n, err := w.conn.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 func readHeaders(r io.Reader) (headers [][]byte, err error) {
@@ -89,7 +110,7 @@ func (r *Replicator) serveHeaders(c net.Conn) {
 			}
 			v.leave()
 		}
-		if c.SetWriteDeadline(time.Now().Add(headersTimeout)) != nil || writeHeaders(c, headers) != nil {
+		if writeHeaders(pieceWriter{c}, headers) != nil {
 			return
 		}
 	}
@@ -102,14 +123,24 @@ func (v *Volume) Headers(ctx context.Context, from volumelog.Position) [][]byte 
 	if client == nil || c == nil || c.Owner == v.r.self {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, headersTimeout)
-	defer cancel()
 	headers, err := client.ask(ctx, c.Owner, headersRequest{v.id, from})
 	if err != nil {
 		v.r.log.Debug("no headers from the owner", "volume", v.id, "owner", c.Owner, "err", err)
 		return nil
 	}
 	return headers
+}
+
+// watchedReader reports the progress of a response.
+type watchedReader struct {
+	r     io.Reader
+	watch *transfer.Watch
+}
+
+func (r watchedReader) Read(b []byte) (int, error) {
+	n, err := r.r.Read(b)
+	r.watch.Advance()
+	return n, err
 }
 
 // headerClient has one connection to each owner, for all volumes.
@@ -130,22 +161,26 @@ func (c *headerClient) ask(ctx context.Context, owner uuid.UUID, req headersRequ
 	select {
 	case o.turn <- struct{}{}:
 		defer func() { <-o.turn }()
+	case <-time.After(headersTimeout):
+		return nil, context.DeadlineExceeded
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	watch := transfer.WithTimeout(ctx, headersTimeout) // the wait for the turn does not count
+	defer watch.Stop()
 	if o.conn == nil {
 		if time.Now().Before(o.notBefore) {
 			return nil, nil
 		}
-		if o.conn, err = c.stream.Dial(ctx, owner); err != nil {
+		if o.conn, err = c.stream.Dial(watch, owner); err != nil {
 			o.notBefore = time.Now().Add(headersRedial)
 			return nil, err
 		}
 	}
 	conn := o.conn
-	stop := context.AfterFunc(ctx, func() { conn.NetConn().Close() })
+	stop := context.AfterFunc(watch, func() { conn.NetConn().Close() })
 	if err = binary.Write(conn, binary.LittleEndian, req); err == nil {
-		headers, err = readHeaders(conn)
+		headers, err = readHeaders(watchedReader{conn, watch})
 	}
 	if !stop() || err != nil {
 		conn.NetConn().Close() // first, because a TLS close may wait for the peer

@@ -2,11 +2,18 @@ package replicator
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math/rand/v2"
+	"net"
 	"slices"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/isergate/isergate/cache"
+	"github.com/isergate/isergate/cluster/link"
+	"github.com/isergate/isergate/cluster/replication"
+	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 func TestReplicasFollowWithoutTheBucket(t *testing.T) {
@@ -50,6 +57,63 @@ func TestReplicasFollowWithoutTheBucket(t *testing.T) {
 			if err := v.check(block); err != nil {
 				t.Fatal(err)
 			}
+		}
+	})
+}
+
+// slowHeaders is an owner's end of a connection on which 16 KiB take a tenth of a second.
+type slowHeaders struct{ net.Conn }
+
+func (c slowHeaders) Write(b []byte) (written int, _ error) {
+	for piece := range slices.Chunk(b, 16<<10) {
+		time.Sleep(100 * time.Millisecond)
+		n, err := c.Conn.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func TestHeadersCrossASlowLink(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		w := newWorld(t, simulated, 2, 1, replication.Options{})
+		var streams [2]*link.Stream
+		for i, n := range w.nodes {
+			var err error
+			if streams[i], err = n.endpoint.Open(HeadersProtocol); err != nil {
+				t.Fatal(err)
+			}
+		}
+		// The request's sequence number is the size of the answer, and 0 gets none.
+		w.nodes[0].r.serve(streams[0], func(c net.Conn) {
+			defer c.Close()
+			for req := new(headersRequest); binary.Read(c, binary.LittleEndian, req) == nil; {
+				if req.From.Seq > 0 {
+					_ = writeHeaders(pieceWriter{slowHeaders{c}}, [][]byte{make([]byte, req.From.Seq)}) // the client reports a failure
+				}
+			}
+		})
+		client := &headerClient{stream: streams[1]}
+		ask := func(size uint64) error {
+			_, err := client.ask(t.Context(), w.peers[0].ID, headersRequest{From: volumelog.Position{Seq: size}})
+			return err
+		}
+		if err := ask(900 << 10); err != nil {
+			t.Errorf("an answer that takes 6 s: %v", err)
+		}
+		var asking sync.WaitGroup
+		for range 2 {
+			asking.Go(func() {
+				if err := ask(240 << 10); err != nil {
+					t.Errorf("two answers of 1.5 s each: %v", err)
+				}
+			})
+		}
+		asking.Wait()
+		began := time.Now()
+		if err := ask(0); err == nil || time.Since(began) != 2*time.Second {
+			t.Errorf("no answer: %v after %s", err, time.Since(began))
 		}
 	})
 }
