@@ -112,7 +112,7 @@ func (t *Tier) isWithAncestor(x extent.Extent) bool {
 func (f *Fetcher) aroundLimit(missed int64, concurrent bool) int64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.waiting[0] > 0 || f.buffers[0] >= f.memory/6 || f.failures > 0 {
+	if f.demandWaitsLocked() || f.buffers[0] >= f.memory/6 || f.failures > 0 {
 		return 0
 	}
 	return f.timing.link.region(time.Now(), missed, concurrent)

@@ -88,7 +88,7 @@ func (f *Fetcher) hasExtraLocked(g *fetch) bool {
 	if g.pri != demand {
 		return f.mayWidenLocked(g)
 	}
-	return g.isSmall() && f.extra < int(f.timing.extra)
+	return g.isSmall() && f.extra < int(f.timing.extra) || f.mayOvertakeLocked(g)
 }
 
 func (f *Fetcher) hasRoomLocked(g *fetch) bool {
@@ -98,7 +98,7 @@ func (f *Fetcher) hasRoomLocked(g *fetch) bool {
 		excused := min(f.extra, int(f.timing.extra)) // after a setback, the others count against the limit
 		hasRequest := f.gets[0]+f.retries-excused < f.requests || f.hasExtraLocked(g)
 		return used == 0 || hasRequest && used+wireBytes(g.n) <= f.memory/3+min(f.guessed+g.guessBuffer(), f.memory/3)
-	case f.waiting[0] > 0:
+	case f.demandWaitsLocked():
 		return false
 	}
 	share := backgroundShare(f.requests)

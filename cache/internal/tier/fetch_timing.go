@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	fetchTimeout = time.Minute
+	// A GET ends when it has received nothing for fetchTimeout, or for abandonedTimeout if nobody waits for it.
+	fetchTimeout, abandonedTimeout = time.Minute, 10 * time.Second
 	// slowFetch is the duration of a GET that indicates a saturated link.
 	slowFetch = 2 * time.Second
 	// readAheadRate sizes read-ahead: the window lasts one GET at this many bytes per second.

@@ -10,13 +10,14 @@ import (
 	"github.com/isergate/isergate/cache/internal/workingset"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/jobs"
+	"github.com/isergate/isergate/internal/transfer"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
 
 // setLevel is the format level from which working sets are stored in the bucket.
 const setLevel = 7
 
-// setTimeout bounds the requests for one list, and each step of loading it.
+// setTimeout ends the requests for a list if no data moves for so long.
 const setTimeout = time.Minute
 
 // storedSet is a working set in the bucket. Its revision is 0 if the volume has none.
@@ -84,7 +85,9 @@ func (t *Tier) atBucket(ctx context.Context, slots *fair.Slots, f func(context.C
 		if err := t.home.Gate.Closed(); err != nil {
 			return err
 		}
-		return work.Within(ctx, setTimeout, f)
+		watch := transfer.WithTimeout(ctx, setTimeout)
+		defer watch.Stop()
+		return f(watch)
 	})
 }
 

@@ -54,6 +54,7 @@ type Tier struct {
 	prefetch  prefetcher
 	fills     fills
 	keeper    keeper
+	held      heldVolume
 	demoted   atomic.Bool // see SetOwned
 
 	hits, misses, readFetches atomic.Int64 // bytes
