@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,44 +16,34 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
 	"github.com/isergate/isergate/gateway/units"
-	"github.com/isergate/isergate/objectstore"
 )
 
 // Sixteen disks with three owners are copied in faster than they are uploaded, until their dirty data
 // exceeds a journal.
 func TestMigrationsKeepAllCopies(t *testing.T) {
 	for name, c := range map[string]struct {
-		journal   units.Size // of the first two nodes; the third has 128 MiB
-		perObject time.Duration
+		journal units.Size // of the first two nodes; the third has 128 MiB
+		mbits   int64
 	}{
-		"equal journals at 30 Mbit/s":    {128 * units.MiB, 280 * time.Millisecond},
-		"a smaller journal at 12 Mbit/s": {256 * units.MiB, 700 * time.Millisecond},
+		"equal journals":    {128 * units.MiB, 30},
+		"a smaller journal": {256 * units.MiB, 12},
 	} {
 		t.Run(name, func(t *testing.T) {
 			RunWorld(t, 1, func(w *SimWorld) {
-				bucket := w.NewBucket("first")
-				s := w.NewSite("a", SiteOptions{Bucket: bucket, Nodes: 3, Configure: func(cfg *config.Config) {
-					cfg.Cache.Object = units.MiB
+				s := w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3, Configure: func(cfg *config.Config) {
 					if cfg.Name != "a3" {
 						cfg.Cache.Journal = c.journal
 					}
 				}})
-				uplink := make(chan struct{}, 1)
-				migrate(w.T, s, 16, 12<<20, func(op objectstore.Op, key string) error {
-					if op == objectstore.OpPut && strings.Contains(key, "/log/") {
-						uplink <- struct{}{}
-						time.Sleep(c.perObject)
-						<-uplink
-					}
-					return nil
-				})
+				s.Nodes[0].SyncDelay.Store(int64(20 * time.Millisecond)) // so that the nodes do not spill in step
+				migrate(w.T, s, 16, 12<<20, c.mbits*125_000)
 			})
 		})
 	}
 }
 
 // migrate fills new volumes at once over a link, and checks their copies until all is uploaded.
-func migrate(t *testing.T, site *WorldSite, disks int, size int64, link func(objectstore.Op, string) error) {
+func migrate(t *testing.T, site *WorldSite, disks int, size, bytesPerSecond int64) {
 	s, complete := PlacedSite{WorldSite: site}, meta.Redundancy{Volumes: disks}
 	for i := range disks {
 		NoError(t, ErrorOf(s.Client().CreateVolume(t.Context(), api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: size})))
@@ -62,8 +53,8 @@ func migrate(t *testing.T, site *WorldSite, disks int, size int64, link func(obj
 		NoError(t, s.Client().MoveVolume(t.Context(), fmt.Sprint("v", i), api.MoveVolume{Node: s.Nodes[i%3].Cfg.Cluster.Listen, TimeoutSeconds: 60}))
 	}
 	time.Sleep(5 * time.Second)
-	site.Link(site.Options.Bucket).Intercept(link)
-	defer site.Link(site.Options.Bucket).Heal()
+	site.Internet.Limit(bytesPerSecond)
+	defer site.Internet.Limit(0)
 
 	var copies sync.WaitGroup
 	var done atomic.Int64
@@ -95,6 +86,7 @@ func migrate(t *testing.T, site *WorldSite, disks int, size int64, link func(obj
 // copyIn writes a whole volume, and waits for its upload. Like a host, it repeats a write that is busy.
 func copyIn(t *testing.T, v *cache.Volume, size int64) error {
 	const step = 256 << 10
+	noise := rand.NewChaCha8([32]byte{})
 	for off := int64(0); off < size && !t.Failed(); time.Sleep(10 * time.Millisecond) {
 		l, err := v.Reserve(t.Context(), off, step)
 		if errors.Is(err, cache.ErrBusy) {
@@ -103,9 +95,7 @@ func copyIn(t *testing.T, v *cache.Volume, size int64) error {
 			return err
 		}
 		for _, b := range l.Buffers() {
-			for i := 0; i < len(b); i += 512 {
-				b[i] = 1
-			}
+			_, _ = noise.Read(b) // it cannot fail
 		}
 		if err := l.Commit(t.Context(), true); err != nil {
 			return err
