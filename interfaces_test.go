@@ -101,8 +101,8 @@ func TestOptionalInterfacesArePinned(t *testing.T) {
 			u.read(p.ImportPath, file)
 		}
 	}
-	// The real types of these are private to packages errors and fmt.
-	u.pins = append(u.pins, module+"/cluster.joinedError", module+"/internal/jobs.joinedError", module+"/internal/jobs.wrappedError")
+	// The real types of these are private to packages errors, fmt and runtime.
+	u.pins = append(u.pins, module+"/cluster.joinedError", module+"/internal/jobs.joinedError", module+"/internal/jobs.wrappedError", module+"/cache/vfs.addressedPanic")
 	pinned, checked := u.pinned(), 0
 	for at, name := range u.tests {
 		_, ours := u.embeds[name]

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+
+	"github.com/isergate/isergate/cache/vfs"
 )
 
 // Badger maps its files into memory, so the kernel answers an unreadable sector with SIGBUS.
@@ -18,7 +20,7 @@ func panicOnFault() (restore func()) {
 
 // panicError describes a panic of Badger's.
 func panicError(recovered any) error {
-	if _, isFault := recovered.(interface{ Addr() uintptr }); isFault {
+	if vfs.IsMemoryFault(recovered) {
 		return errSector
 	}
 	return fmt.Errorf("%v", recovered)

@@ -10,3 +10,13 @@ func IsIOError(err error) bool {
 		syscall.ETIMEDOUT, syscall.ENOLINK, syscall.ENXIO, syscall.ENODEV,
 		syscall.EUCLEAN, syscall.EBADMSG, syscall.EROFS) // the file system has found damage
 }
+
+// addressedPanic is the runtime's panic for a memory fault, under debug.SetPanicOnFault.
+type addressedPanic interface{ Addr() uintptr }
+
+// IsMemoryFault reports whether a recovered panic is a fault at an address. In a mapped file, that
+// stands for an unreadable sector, or for a file that was cut short.
+func IsMemoryFault(recovered any) bool {
+	_, ok := recovered.(addressedPanic)
+	return ok
+}

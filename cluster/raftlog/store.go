@@ -24,6 +24,7 @@ import (
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/simsync"
 )
@@ -203,8 +204,7 @@ func caught(err *error) func() {
 	faults := debug.SetPanicOnFault(true)
 	return func() {
 		debug.SetPanicOnFault(faults)
-		p := recover()
-		if _, isFault := p.(interface{ Addr() uintptr }); isFault {
+		if p := recover(); vfs.IsMemoryFault(p) {
 			*err = fmt.Errorf("%w: a sector cannot be read, or the file was cut short: look for device errors in the system log", ErrDamaged)
 		} else if p != nil {
 			*err = fmt.Errorf("%w: %v", ErrDamaged, p)
