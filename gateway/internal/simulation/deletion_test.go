@@ -1,9 +1,11 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/catalog"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
 )
 
@@ -15,6 +17,11 @@ func deletionActions() []simAction {
 		return t.c.unread && n > 1 && t.c.copies[n-2].site == t.site && t.hasMirror() && t.mirror().Source == t.c.bucket.url
 	}
 	return []simAction{
+		{"deleteVolume", themeOutages, when(simTurn.mayStrand, 0.15, 0), stranded(func(t simTurn) { t.delete(api.DeleteVolume{Purge: t.chance(0.7)}) })},
+		{"revertVolume", themeOutages, atLevel6(when(func(t simTurn) bool { return t.mayStrand() && t.hasPast() }, 0.3, 0)), stranded(simTurn.revertVolume)},
+		{"flattenVolume", themeOutages, when(func(t simTurn) bool { return t.mayStrand() && t.c.listed.Origin != nil }, 0.3, 0), stranded(func(t simTurn) {
+			t.did(ErrorOf(t.api.FlattenVolume(t.ctx, t.c.id)))
+		})},
 		{"deleteVolume", themeRestore, when(isJustBack, 12, 0), func(t simTurn) { t.delete(api.DeleteVolume{Purge: true}) }},
 		{"deleteVolume", themeMirror, when(isForked, 1.5, 0), func(t simTurn) { t.delete(api.DeleteVolume{Purge: true}) }},
 		{"deleteVolume", themeDeletion, when(isSuspect, 5, 0.8), func(t simTurn) {
@@ -67,3 +74,26 @@ func (t simTurn) delete(r api.DeleteVolume) {
 		c.leaving, c.purging = true, c.purging || r.Purge
 	}
 }
+
+func (t simTurn) mayStrand() bool { return t.isLive() && !t.site.impaired() }
+
+// stranded returns a command during which an outage of the volume's bucket begins.
+func stranded(command func(simTurn)) func(simTurn) {
+	return func(t simTurn) {
+		link, after := t.site.Link(t.c.bucket.shared), t.soon()
+		t.site.outages = append(t.site.outages, t.c.bucket)
+		t.tracef("%s: an outage of %s will begin in %s", t.site.Name, t.c.bucket.name, after)
+		cut := time.AfterFunc(after, func() { link.Cut("") })
+		if command(t); cut.Stop() {
+			link.Cut("")
+		}
+	}
+}
+
+// hasUnfinished reports whether an import, a deletion or a revert is unfinished at the site.
+func (t simTurn) hasUnfinished() bool {
+	return slices.ContainsFunc(t.site.state.Volumes, func(v catalog.Volume) bool { return v.Importing() || v.Deleting != nil || v.Reverting })
+}
+
+// unfinishedBoost makes the commands on the whole site meet unfinished operations.
+func (t simTurn) unfinishedBoost() float64 { return Either(t.hasUnfinished(), 8.0, 1) }

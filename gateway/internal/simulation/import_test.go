@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
+	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/diskimage"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
@@ -24,53 +26,121 @@ func (t simTurn) importInPasses() {
 	}
 }
 
-// importAfterInterruption begins a plain import that loses its source. It then repeats the import
-// with another disk, or creates a volume of that name.
-func (t simTurn) importAfterInterruption() {
+// interruptImport begins a first import that loses its source. Later actions may resume, replace or
+// delete it, or meet it as it is.
+func (t simTurn) interruptImport() {
 	r := t.newVolume()
 	r.Protected = false
-	begin := api.BeginImport{CreateVolume: r, Source: "disk", Plain: true}
-	disk := append(StampedBlock(t.serial), make([]byte, r.SizeBytes-ModelBlock)...)
-	unknown, content := modelImages{{t.serial}, {}}, modelImages{{t.serial}}
+	begin := api.BeginImport{CreateVolume: r, Source: "disk", Plain: t.site.state.Level >= meta.LevelFormat8 && t.chance(0.8)}
 	first, err := t.api.BeginImport(t.ctx, r.Name, begin)
 	if err == nil {
-		other := bytes.Repeat(disk, 2) // a run of blocks is sent once the next has begun
-		other[len(disk)/2] = 1
-		_, err = t.api.SendPass(t.ctx, first, r, diskimage.ReadRaw(bytes.NewReader(other), 4*r.SizeBytes), nil)
+		disk := bytes.Repeat(importedDisk(t.serial), 2) // a run of blocks is sent once the next has begun
+		disk[len(disk)/4] = 1
+		_, err = t.api.SendPass(t.ctx, first, r, diskimage.ReadRaw(bytes.NewReader(disk), 4*r.SizeBytes), nil)
 		if err == nil {
 			t.failf("the import of half a disk as %s has succeeded", r.Name)
 		}
-		t.expectNew(fmt.Sprintf("%s.deleted-%.8s", r.Name, first.VolumeUUID), false, unknown, err) // if it loses its name
-		if t.chance(0.3) {
-			content, err = modelImages{{}}, ErrorOf(t.api.CreateVolume(t.ctx, r))
-		} else {
-			err = t.repeatImport(begin, disk)
-		}
+		t.counts["interrupted imports"]++
 	}
-	t.did(err, r)
-	t.expectNew(r.Name, false, Either(err == nil, content, unknown), err)
-	t.site.arrivals[len(t.site.arrivals)-1].imported = content
-	if err != nil {
-		t.purgeFailedImport(r.Name)
-	}
+	t.did(err, begin)
+	t.expectImport(r.Name, t.serial, err)
 }
 
-// repeatImport also compares the part of the volume that the model does not follow.
-func (t simTurn) repeatImport(r api.BeginImport, disk []byte) error {
-	p, err := t.api.BeginImport(t.ctx, r.Name, r)
+// interruptionWeight prefers a site that is likely to switch or hand over, and has no such import yet.
+func (t simTurn) interruptionWeight() float64 {
+	mayMove := !t.recommended && (t.hasMirror() || t.publishes())
+	return t.room()/3 + Either(mayMove && t.hasVolumes() && len(t.firstImports()) == 0, 2.0, 0)
+}
+
+func (t simTurn) expectImport(name string, stamp uint32, err error) {
+	t.c = nil // it is no parent
+	t.forgetArrivals(name)
+	t.expectNew(name, false, Either(err == nil, modelImages{{stamp}}, modelImages{{stamp}, {}}), err)
+	t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{stamp}}
+}
+
+// forgetArrivals drops the failed attempts to create a volume of that name.
+func (t simTurn) forgetArrivals(name string) {
+	t.site.arrivals = Those(t.site.arrivals, func(a *modelArrival) bool { return a.id != "" || a.name != name })
+}
+
+func importedDisk(stamp uint32) []byte {
+	return append(StampedBlock(stamp), make([]byte, 1<<20-ModelBlock)...)
+}
+
+// isResumable reports whether the copy is an interrupted plain import that still has its first name.
+func (t simTurn) isResumable() bool {
+	v := t.c.listed
+	return v.UnfinishedImport != nil && v.Import == nil && v.Name == t.c.name && !t.c.leaving && t.c.imported != nil
+}
+
+// giveUpName notes that another volume may take the name of an interrupted import.
+func (c *modelCopy) giveUpName() (name string) {
+	name, c.name = c.name, fmt.Sprintf("%s.deleted-%.8s", c.name, c.id)
+	return name
+}
+
+// repeatImport sends another disk, and also compares the part that the model does not follow.
+func (t simTurn) repeatImport() {
+	c, v := t.c, t.c.listed
+	stamp := c.imported[0][0]
+	r := api.BeginImport{CreateVolume: api.CreateVolume{SizeBytes: 1 << 20, BlockSize: ModelBlock, Encrypt: v.Encoding.Encrypted}, Source: "disk", Plain: true}
+	p, err := t.api.BeginImport(t.ctx, v.Name, r)
 	if err == nil {
-		_, err = t.api.SendPass(t.ctx, p, r.CreateVolume, diskimage.ReadRaw(bytes.NewReader(disk), r.SizeBytes), nil)
+		_, err = t.api.SendPass(t.ctx, p, r.CreateVolume, diskimage.ReadRaw(bytes.NewReader(importedDisk(stamp)), r.SizeBytes), nil)
+	}
+	t.did(err, p)
+	if p.VolumeUUID == "" && WasRefused(err) {
+		return
+	} else if p.VolumeUUID != c.id { // it may have started over
+		t.expectImport(c.giveUpName(), stamp, err)
+	} else if c.change(err == nil, func(modelImage) modelImages { return modelImages{{stamp}} }); err == nil {
+		c.purging = false
+		t.counts["imports resumed after an interruption"]++
 	}
 	if err != nil {
-		return err
+		return
 	}
 	var got bytes.Buffer
 	failed := t.api.ExportImage(t.ctx, p.VolumeUUID, func(s diskimage.Source) error { return diskimage.WriteRaw(t.ctx, &got, s) })
-	if failed == nil && !bytes.Equal(got.Bytes(), disk) {
-		t.failf("the resumed import %s differs from its source", r.Name)
+	if failed == nil && !bytes.Equal(got.Bytes(), importedDisk(stamp)) {
+		t.failf("the repeated import %s differs from its source", v.Name)
 	}
-	t.counts["imports repeated after an interruption"]++
-	return nil
+}
+
+// replaceImport creates a volume with the name of an interrupted import.
+func (t simTurn) replaceImport() {
+	r := t.newVolume()
+	r.Name, r.Protected = t.c.giveUpName(), false
+	err := ErrorOf(t.api.CreateVolume(t.ctx, r))
+	t.did(err, r)
+	t.c = nil // it is no parent
+	t.forgetArrivals(r.Name)
+	t.expectNew(r.Name, false, modelImages{{}}, err)
+}
+
+// firstImports returns the site's unfinished first imports, running or interrupted.
+func (t simTurn) firstImports() []*modelCopy {
+	return Those(t.site.copies, func(c *modelCopy) bool { return c.listed.UnfinishedImport != nil })
+}
+
+// checkLeftOut checks that a command on the whole site has not failed because of an interrupted import,
+// and that it has named each one if it has succeeded.
+func (t simTurn) checkLeftOut(in *modelBucket, warnings []string, err error) {
+	for _, c := range t.firstImports() {
+		v := c.listed
+		if v.UnfinishedImport.Interrupted.IsZero() || c.leaving || in != nil && c.bucket != in {
+			continue
+		}
+		hasOthers := len(t.copiesIn(c.bucket)) > len(t.firstImports())
+		if err != nil && hasOthers && strings.Contains(err.Error(), "volume "+v.Name) {
+			t.failf("the interrupted import %s blocks %s: %v", c, t.action, err)
+		} else if err == nil && !strings.Contains(strings.Join(warnings, "\n"), "volume "+v.Name) {
+			t.failf("%s does not name the interrupted import %s: %q", t.action, c, warnings)
+		} else if err == nil {
+			t.counts["check: "+t.action+" names an interrupted import"]++
+		}
+	}
 }
 
 func (t simTurn) purgeFailedImport(name string) {
@@ -101,6 +171,11 @@ func importActions() []simAction {
 	isUpdatable := func(t simTurn) bool { return t.c.listed.Import != nil }
 	return []simAction{
 		{"beginImport", themeData, when(isUpdatable, 3, 0.02), simTurn.updateImport},
+		{"beginImport", themeData, when(simTurn.isResumable, 0.7, 0), simTurn.repeatImport},
+		{"createVolume", themeData, when(simTurn.isResumable, 0.3, 0), simTurn.replaceImport},
+		{"beginImport", themeData, when(isUpdatable, 0.5, 0), func(t simTurn) { // it stays unfinished until the next read
+			t.did(ErrorOf(t.api.BeginImport(t.ctx, t.c.id, api.BeginImport{Source: "disk", SourceBytes: ModelBlock, NewSource: true})), "without data")
+		}},
 		{"cancelImport", themeData, when(isUpdatable, 0.5, 0.02), func(t simTurn) {
 			_, _ = t.api.BeginImport(t.ctx, t.c.id, api.BeginImport{Source: "disk", SourceBytes: ModelBlock, NewSource: true})
 			if !t.did(ErrorOf(t.api.CancelImport(t.ctx, t.c.id))) {

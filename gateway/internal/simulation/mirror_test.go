@@ -58,16 +58,18 @@ func mirrorActions() []simAction {
 			if !t.hasMirror() {
 				return 0
 			}
-			return Either(t.site.impaired() || t.home().rolledBack, 0.7, 0.1)
+			return Either(t.site.impaired() || t.home().rolledBack, 0.7, 0.1) * t.unfinishedBoost()
 		}, simTurn.switchToMirror},
-		{"repointBucket", themeMirror, when(simTurn.hasVolumes, 0.1, 0), func(t simTurn) {
+		{"repointBucket", themeMirror, func(t simTurn) float64 { return Either(t.hasVolumes(), 0.1, 0) * t.unfinishedBoost() }, func(t simTurn) {
 			if t.hasMirror() && t.chance(0.8) { // which leaves a copy of the bucket
 				t.as("removeMirror").did(t.api.RemoveMirror(t.ctx, t.mirror().Name))
 			}
 			r := api.RepointBucket{From: t.home().url, To: t.otherBucket(t.home()).url, Verify: t.chance(0.5)}
 			r.Force = t.seed%3 != 0
 			defer t.noteFences(t.bucketAt(r.To))()
-			t.did(ErrorOf(t.api.RepointBucket(t.ctx, r)), r)
+			result, err := t.api.RepointBucket(t.ctx, r)
+			t.did(err, r)
+			t.checkLeftOut(t.home(), result.Warnings, err)
 		}},
 	}
 }
@@ -100,6 +102,7 @@ func (t simTurn) switchToMirror() {
 	defer t.noteFences(b)()
 	result, err := t.api.SwitchToMirror(t.ctx, m.Name, r)
 	t.did(err, m.Name, r, result)
+	t.checkLeftOut(t.bucketAt(m.Source), result.Warnings, err)
 }
 
 // noteFences finds the takeovers that a move copies to its destination, even if it then fails.

@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -16,13 +17,14 @@ func repairActions() []simAction {
 	replaceable := func(t simTurn) bool {
 		return t.isCluster() && t.site.state.Level >= 6 && !t.site.impaired() && len(t.site.drained) == 0
 	}
+	isPartial := func(v *modelVolume) bool { return v.copies[len(v.copies)-1].listed.UnfinishedImport != nil }
 	return []simAction{
 		{"joinCluster", themeCluster, when(replaceable, 0.6, 0), simTurn.replaceNode},
 		{"promoteSite", themeRestore, func(t simTurn) float64 {
 			if t.site.state.Level < 6 || len(t.absentVolumes()) == 0 {
 				return 0.01
 			}
-			return Either(t.hasVolumes() || t.follows(), 0.3, t.restoreWeight())
+			return Either(t.hasVolumes() || t.follows(), 0.3, t.restoreWeight()) * Either(slices.ContainsFunc(t.absentVolumes(), isPartial), 3.0, 1)
 		}, simTurn.rebuildSite},
 	}
 }
@@ -85,6 +87,7 @@ func (t simTurn) rebuildSite() {
 	r := api.PromoteSite{Force: t.chance(0.5), Rebuild: &api.RebuildSite{From: b.url, Standalone: true}}
 	if _, result, err := t.takeOver(b, r); err == nil && len(result.Volumes) > 0 {
 		t.counts["rebuilt sites"]++
+		t.counts["imports that a rebuild has taken over"] += strings.Count(strings.Join(result.Warnings, "\n"), "was unfinished: repeat it")
 	}
 	b.rebuilt = true
 }

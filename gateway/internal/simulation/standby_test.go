@@ -58,7 +58,7 @@ func standbyActions() []simAction {
 				return 5
 			}
 			suspect := slices.ContainsFunc(t.site.copies, func(c *modelCopy) bool { return c.damaged })
-			return Either(t.publishes() && t.othersAre(simTurn.follows), Either(suspect, 2.5, 1.2), 0.03)
+			return Either(t.publishes() && t.othersAre(simTurn.follows), Either(suspect || t.hasUnfinished(), 2.5, 1.2), 0.03)
 		}, simTurn.handOver},
 		{"promoteSite", themeStandby, func(t simTurn) float64 {
 			switch t.site.state.Standby.Role {
@@ -104,8 +104,11 @@ func (t simTurn) handOver() {
 		r.To = t.mirror().Name
 	}
 	begins, copies := t.publishes(), t.site.copies
-	t.did(ErrorOf(t.api.HandOverSite(t.ctx, r)), r)
-	staying := Those(copies, func(c *modelCopy) bool { return !c.leaving })
+	result, err := t.api.HandOverSite(t.ctx, r)
+	if t.did(err, r); begins {
+		t.checkLeftOut(nil, result.Warnings, err)
+	}
+	staying := Those(copies, func(c *modelCopy) bool { return !c.leaving && c.listed.UnfinishedImport == nil })
 	for _, c := range staying {
 		c.leaving = true
 	}
@@ -139,7 +142,9 @@ func (t simTurn) promote() {
 // takeOver runs a promotion or a rebuild.
 func (t simTurn) takeOver(b *modelBucket, r api.PromoteSite) (arrivals []*modelArrival, _ api.Promoted, _ error) {
 	for _, v := range t.absentVolumes() {
-		arrivals = append(arrivals, t.expectFrom(b, v))
+		a := t.expectFrom(b, v)
+		a.purging = r.Rebuild != nil && v.imported != nil && v.in(b).floor == nil // it may come as an interrupted import
+		arrivals = append(arrivals, a)
 	}
 	result, err := t.api.PromoteSite(t.ctx, r)
 	t.did(err, b.name, r, result)

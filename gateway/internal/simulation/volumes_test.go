@@ -18,7 +18,7 @@ func (t simTurn) isDamaged() bool { return t.c.damaged }
 // room is the weight of a new volume. Few volumes make actions meet.
 func (t simTurn) room() float64 {
 	switch n := len(t.site.copies); {
-	case len(t.volumes) == 0:
+	case len(t.volumes) == 0, n > 0 && n == len(t.firstImports()) && len(t.volumes) == 1:
 		return Either(t.site == t.sites[0], 100.0, 0)
 	case n == 0:
 		return Either(t.site == t.lastSite && !t.follows(), 1, 0.05)
@@ -46,7 +46,7 @@ func creationActions() []simAction {
 			t.site.arrivals[len(t.site.arrivals)-1].imported = modelImages{{t.serial}}
 		}},
 		{"beginImport", themeData, atLevel6(func(t simTurn) float64 { return t.room() / 4 }), simTurn.importInPasses},
-		{"beginImport", themeData, atLevel6(func(t simTurn) float64 { return t.room() / 3 }), simTurn.importAfterInterruption},
+		{"beginImport", themeData, atLevel6(simTurn.interruptionWeight), simTurn.interruptImport},
 		{"restoreVolume", themeRestore, simTurn.restoreWeight, simTurn.restoreAny},
 		{"restoreVolume", themeClones, when(func(t simTurn) bool { return len(t.mirroredClones()) > 0 }, 0.5, 0), func(t simTurn) {
 			v := oneOf(t.simulation, t.mirroredClones()...)
