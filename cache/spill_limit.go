@@ -68,7 +68,7 @@ func (s *spiller) backlog() (b backlog) {
 		b.disk = spilled/2 + spare/2
 	}
 	b.room = min(s.e.opt.JournalBytes, b.disk)
-	if replicated { // owners stop first, also before the replicas of older releases, which refuse at room
+	if replicated { // so that owners stop before a replica with an equal disk refuses
 		b.room -= b.room / 8
 	}
 	return b
