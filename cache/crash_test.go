@@ -245,7 +245,7 @@ func (h *history) write(ctx context.Context, v *Volume, rng *rand.Rand) error {
 				rest = rest[copy(b, rest):]
 			}
 			h.note(w)
-			l, batched := Landing{o, w.off, w.n}, false
+			l, batched := Landing{o: o, off: w.off, n: w.n}, false
 			if ready := make(chan bool, 1); w.off/bs%2 == 1 {
 				var batch Batch
 				if batch, batched, err = l.Submit(fua, func(reached bool) { ready <- reached }); batched {

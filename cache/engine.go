@@ -336,6 +336,7 @@ func (e *Engine) newVolume(cfg VolumeConfig) (*Volume, error) {
 
 	v.budget.limit, v.budget.ramp = e.budgetOf(cfg), rampMax
 	v.queueing.limit, v.pacing.turn.limit = 1, 1
+	v.window.init()
 	v.budget.inLine = v.destage.Wake // there is a reason now not to wait for more records
 	return v, nil
 }

@@ -72,6 +72,7 @@ type Volume struct {
 	acked, local, quorum, object mark
 	budget                       budget
 	pacing                       pacing
+	window                       uploadWindow
 	queueing                     budget // held by the one write that waits for what volumes share
 
 	replicated  bool               // several nodes hold the volume; what follows is of no use otherwise

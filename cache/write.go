@@ -25,6 +25,7 @@ import (
 type Landing struct {
 	o      *op
 	off, n int64
+	place  windowPlace
 }
 
 // Reserve waits until a write of n bytes at off fits and returns the memory for it.
@@ -40,11 +41,16 @@ func (v *Volume) Reserve(ctx context.Context, off, n int64) (*Landing, error) {
 	if max := v.e.MaxWriteBytes(); n > max {
 		return nil, fmt.Errorf("a write of %d bytes, at most %d go into one: %w", n, max, ErrRange)
 	}
-	o, err := v.reserveLanding(ctx, n)
+	place, err := v.enterWindow(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	o.landing = Landing{o: o, off: off, n: n}
+	o, err := v.reserveLanding(ctx, n)
+	if err != nil {
+		v.leaveWindow(place)
+		return nil, err
+	}
+	o.landing = Landing{o: o, off: off, n: n, place: place}
 	return &o.landing, nil
 }
 
@@ -52,7 +58,10 @@ func (v *Volume) Reserve(ctx context.Context, off, n int64) (*Landing, error) {
 func (l *Landing) Buffers() [][]byte { return l.o.mem.bufs }
 
 // Abort gives the reservation back; nothing was written.
-func (l *Landing) Abort() { l.o.abandon() }
+func (l *Landing) Abort() {
+	l.o.v.leaveWindow(l.place)
+	l.o.abandon()
+}
 
 // check refuses a range that is not within the volume or not aligned.
 func (v *Volume) check(off, n int64) error {
@@ -88,6 +97,14 @@ const (
 // fua, is reached. A cancelled ctx ends the waiting for a level beyond the journal; the write
 // is visible then, or never will be.
 func (l *Landing) Commit(ctx context.Context, fua bool) error {
+	v, place := l.o.v, l.place // the op may be reused once it has ended
+	err := l.commit(ctx, fua)
+	v.adaptWindow(place, err)
+	v.leaveWindow(place)
+	return err
+}
+
+func (l *Landing) commit(ctx context.Context, fua bool) error {
 	o := l.o
 	if o.waiter != callback {
 		if _, err := o.submit(l.record(), o.v.Due(fua), committer); err != nil {
@@ -106,7 +123,7 @@ func (l *Landing) Commit(ctx context.Context, fua bool) error {
 func (l *Landing) Submit(fua bool, ready func(reached bool)) (_ Batch, submitted bool, err error) {
 	o, v := l.o, l.o.v
 	due, b := v.Due(fua), Batch{v.e.journal, v.sender()}
-	if due == Object || due == Memory && !v.replicated || v.lost.Load() || due == Quorum && v.isDegraded(0) {
+	if due == Object || l.place.bytes > 0 || due == Memory && !v.replicated || v.lost.Load() || due == Quorum && v.isDegraded(0) {
 		return b, false, nil
 	}
 	o.batch, o.entry.Patient = batched{ready: ready, since: time.Now()}, true
