@@ -15,11 +15,20 @@ import (
 const aftermath = 20 * time.Second
 
 // faultTimes says when a site last had a fault of each kind.
-type faultTimes struct{ node, bucket time.Time }
+type faultTimes struct {
+	node, bucket time.Time
+	drive        time.Time // a node's drive failed
+	cutOff       time.Time // one node alone lacked the buckets
+}
 
 func (site *modelSite) noteNodeFault() { site.lastFault.node = time.Now() }
 
 func (site *modelSite) noteBucketFault() { site.lastFault.bucket = time.Now() }
+
+func (site *modelSite) noteDriveFault() {
+	site.noteNodeFault()
+	site.lastFault.drive = time.Now()
+}
 
 // noteFaults records the present faults. It must be called before one ends.
 func (site *modelSite) noteFaults() {
@@ -28,6 +37,12 @@ func (site *modelSite) noteFaults() {
 	}
 	if site.faulty != nil || len(site.outages) > 0 {
 		site.noteBucketFault()
+	}
+	if site.worn != nil {
+		site.noteDriveFault()
+	}
+	if site.faulty != nil && site.faulty.BucketFault.Load() != nil {
+		site.lastFault.cutOff = time.Now()
 	}
 }
 
@@ -93,7 +108,10 @@ func (t simTurn) explainsAlarm(p api.Problem) bool {
 	case api.ProblemBucketUnsafe:
 		return strings.HasPrefix(p.ID, "bucket_unsafe:conditions-") && follows(last.bucket)
 	case api.ProblemNodeImpaired:
-		return strings.HasPrefix(p.ID, "node_impaired:bucket-") && follows(last.bucket)
+		if strings.HasPrefix(p.ID, "node_impaired:bucket-") {
+			return follows(last.cutOff)
+		}
+		return namesIOError(p) && follows(last.drive)
 	case api.ProblemVolumeNotServed, api.ProblemContractUnmet:
 		return p.ID != "volume_not_served:set_back" && (follows(last.node) || follows(last.bucket))
 	case api.ProblemRecoveryFailed: // the check has met a deletion

@@ -197,7 +197,7 @@ func (s *simulation) finish() {
 			s.finishSite(simTurn{simulation: s, site: site})
 		}
 	}
-	s.lastDisturbance()
+	s.lastDisturbances()
 	s.setBackNodes()
 	s.watchesAlarms = false // disasters follow
 	if s.checkBuckets(); s.seed%theftEvery != theftSeed || !s.stealToken() {
@@ -207,6 +207,7 @@ func (s *simulation) finish() {
 }
 
 func (s *simulation) finishSite(t simTurn) {
+	t.resolveTakeovers()
 	t.demandCatchUp()
 	for _, t.c = range t.site.copies {
 		s.checkCopy(t.c)

@@ -24,6 +24,10 @@ var disturbances = []disturbance{
 	{"a disk is slow", (*hostLoad).slowDisk},
 	{"a process pauses", (*hostLoad).pauseProcess},
 	{"the nodes lose power one by one", func(l *hostLoad) { l.stagger(l.cutPower) }},
+	{"disks are copied over a thin link", (*hostLoad).copyOverThinLink},
+	{"a drive dies", (*hostLoad).loseDrive},
+	{"sectors become unreadable", (*hostLoad).breakSectors},
+	{"a drive reads slowly", (*hostLoad).slowReads},
 }
 
 // pauseBound limits the time in which a volume takes no write. Each includes writePeriod.
@@ -48,7 +52,7 @@ var (
 	}}
 )
 
-// disturbanceActions are for seeds from firstSlowSeed on. Every seed also has lastDisturbance.
+// disturbanceActions are for seeds from firstSlowSeed on. Every seed also has lastDisturbances.
 func disturbanceActions() (actions []simAction) {
 	possible := func(t simTurn) bool {
 		return t.recommended && t.seed >= firstSlowSeed && len(t.liveCopies()) > 0 && !t.site.impaired() && len(t.site.drained) == 0
@@ -72,13 +76,17 @@ func disturbanceActions() (actions []simAction) {
 	return actions
 }
 
-// lastDisturbance follows the phase of progress. The seed's number chooses it, so that the default
-// seeds cover all but the simplest.
-func (s *simulation) lastDisturbance() {
-	if !s.recommended {
-		return
+// lastDisturbances follow the phase of progress. The seed's number chooses them, so that the six default
+// seeds of the recommended site cover all.
+func (s *simulation) lastDisturbances() {
+	const turns = 6
+	for i := int(s.seed / 2 % turns); s.recommended && i < len(disturbances); i += turns {
+		simTurn{simulation: s, site: s.sites[0]}.outlast(disturbances[i])
 	}
-	t, d := simTurn{simulation: s, site: s.sites[0]}, disturbances[s.seed/2%uint64(len(disturbances))]
+}
+
+// outlast demands that the site recovers from a disturbance.
+func (t simTurn) outlast(d disturbance) {
 	if len(t.liveCopies()) == 0 {
 		t.perform("createVolume", simTurn.createPlainVolume)
 	}
@@ -111,6 +119,7 @@ func (t simTurn) isCalm() error {
 
 // disturb reports whether hosts could write, and so whether the fault took place.
 func (t simTurn) disturb(d disturbance) bool {
+	t.site.Internet.Limit(0)
 	l := t.startLoad()
 	defer l.stop()
 	if len(l.volumes) == 0 {

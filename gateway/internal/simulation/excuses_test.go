@@ -1,10 +1,12 @@
 package simulation
 
 import (
+	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
@@ -167,22 +169,46 @@ func (t simTurn) problemExcuse(p api.Problem) string {
 	return t.excuseOfAll(p, simTurn.volumeExcuse)
 }
 
-// namesUncopyableOrphan reports whether a problem is about a volume that the site no longer lists, and the
-// model knows why it cannot be copied: its source is damaged, or the mirror has another site's history of it.
-// Below format level 5, a clone that any site has restored in the mirror is a reason too.
+// namesUncopyableOrphan reports whether a problem names a volume that a mirror cannot copy. The model
+// must know a cause, and the buckets must show its effect.
 func (t simTurn) namesUncopyableOrphan(p api.Problem) bool {
-	differs := strings.Contains(p.Detail, "the source lacks volumes/")
-	damaged := differs || strings.Contains(p.Detail, "the source is damaged") || strings.Contains(p.Detail, "a checkpoint needs")
-	for _, m := range t.site.state.Mirrors {
-		if strings.HasSuffix(p.ID, ":"+m.Name) {
-			inMirror := func(c *modelCopy) bool { return c.bucket.url == m.URL }
-			livedThere := func(c *modelCopy) bool { return c.site != t.site && inMirror(c) }
-			return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
-				explained := damaged && v.restsOnDamage(t.bucketAt(m.Source)) || differs && slices.ContainsFunc(v.copies, livedThere)
-				needsPin := strings.Contains(p.Detail, fmt.Sprintf("its clone %s %v", v.id, volumelog.ErrPinNeeded)) && slices.ContainsFunc(v.copies, inMirror)
-				return needsPin || strings.Contains(p.Detail, v.id) && t.site.copyOf(v.id) == nil && explained
-			})
+	i := slices.IndexFunc(t.site.state.Mirrors, func(m catalog.Mirror) bool { return strings.HasSuffix(p.ID, ":"+m.Name) })
+	if i < 0 {
+		return false
+	}
+	source, mirror := t.bucketAt(t.site.state.Mirrors[i].Source), t.bucketAt(t.site.state.Mirrors[i].URL)
+	inMirror := func(c *modelCopy) bool { return c.bucket == mirror }
+	livedThere := func(c *modelCopy) bool { return c.site != t.site && inMirror(c) }
+	return slices.ContainsFunc(t.volumes, func(v *modelVolume) bool {
+		needsPin := t.site.state.Level < 5 && v.parent != nil && slices.ContainsFunc(v.copies, inMirror)
+		switch {
+		case !strings.Contains(p.Detail, v.id):
+			return false
+		case needsPin:
+			return true
+		case t.site.copyOf(v.id) != nil:
+			return false
+		case v.restsOnDamage(source):
+			return t.showsDamage(v, source) || v.hasMoreIn(mirror, source)
+		}
+		return slices.ContainsFunc(v.copies, livedThere) && v.hasMoreIn(mirror, source)
+	})
+}
+
+// showsDamage reports whether a verification finds the volume or an ancestor damaged in a bucket.
+func (t simTurn) showsDamage(v *modelVolume, b *modelBucket) bool {
+	found, err := volumelog.Inspect(t.t.Context(), b.shared.Raw(), uuid.MustParse(v.id), true)
+	damaged := err != nil || found.Err != nil || len(found.Damaged)+len(found.Obstacles)+found.Cut.Objects > 0
+	return damaged || v.parent != nil && t.showsDamage(v.parent, b)
+}
+
+// hasMoreIn reports whether b has an object of the volume or of an ancestor that the other bucket lacks.
+func (v *modelVolume) hasMoreIn(b, other *modelBucket) bool {
+	theirs := other.shared.Backup()
+	for key, body := range b.shared.Backup() {
+		if strings.HasPrefix(key, "volumes/"+v.id) && !bytes.Equal(body, theirs[key]) {
+			return true
 		}
 	}
-	return false
+	return v.parent != nil && v.parent.hasMoreIn(b, other)
 }

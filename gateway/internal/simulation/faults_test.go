@@ -70,6 +70,8 @@ func faultActions() []simAction {
 			t.site.SlowDown(delay)
 			t.endure("sites with slow disks")
 		}},
+		{"kill a node's drive", themeCluster, when(func(t simTurn) bool { return whole(t) && t.seed >= firstSlowSeed }, 0.4, 0), simTurn.killDrive},
+		{"thin the link", themeOutages, when(func(t simTurn) bool { return inUse(t) && t.seed >= firstSlowSeed }, 0.3, 0), simTurn.thinLink},
 		{"outage", themeOutages, when(inUse, 0.5, 0), simTurn.beginOutage},
 		{"lose conditional writes", themeOutages, when(simTurn.mayLoseConditions, 0.1, 0), simTurn.loseConditions},
 		{"end the faults", themeData, when(func(t simTurn) bool { return t.site.impaired() }, 4, 0), func(t simTurn) {
@@ -163,6 +165,7 @@ func (site *modelSite) endOutages() {
 	for _, b := range site.outages {
 		site.Link(b.shared).Heal()
 	}
+	site.Internet.Limit(0)
 	if site.faulty != nil {
 		site.faulty.Mend()
 		for _, n := range site.Nodes {

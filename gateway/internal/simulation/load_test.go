@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -8,6 +10,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
+	iscsiclient "github.com/isergate/isergate/iser/initiator"
 )
 
 const (
@@ -25,12 +28,13 @@ type hostLoad struct {
 	paths   sync.WaitGroup
 
 	mu    sync.Mutex // guards wrong and the times in volumes
-	wrong string     // describes a wrong read
+	wrong string     // describes a wrong read, or an I/O error
 }
 
 // loadedVolume pauses while no path completes a write, as for a host that changes paths at once.
 type loadedVolume struct {
 	*modelCopy
+	lun     uint16
 	written time.Time
 	longest time.Duration
 }
@@ -43,11 +47,11 @@ func (t simTurn) startLoad() *hostLoad {
 		if c.mayFail() || c.listed.State != "available" || len(l.volumes) == loadedVolumes {
 			continue
 		}
-		disks, err := l.attach(c, len(servers))
+		lun, disks, err := l.attach(c, len(servers))
 		if !t.as("attach hosts").did(err, c.name, "of", c.listed.OwnerName) {
 			continue
 		}
-		v := &loadedVolume{modelCopy: c, written: time.Now()}
+		v := &loadedVolume{modelCopy: c, lun: lun, written: time.Now()}
 		l.volumes = append(l.volumes, v)
 		for i, n := range servers {
 			l.paths.Go(func() {
@@ -61,25 +65,25 @@ func (t simTurn) startLoad() *hostLoad {
 
 func loadOffset(path int) int64 { return int64(len(modelImage{})+path) * ModelBlock }
 
-// attach returns a disk for each path, whose block it has zeroed.
-func (l *hostLoad) attach(c *modelCopy, paths int) (disks []*SimDisk, _ error) {
+// attach returns the volume's LUN, and a disk for each path, whose block it has zeroed.
+func (l *hostLoad) attach(c *modelCopy, paths int) (_ uint16, disks []*SimDisk, _ error) {
 	lun, err := l.api.MapLUN(l.ctx, l.target, api.MapLUN{Volume: c.id})
 	if err != nil {
-		return nil, err
+		return 0, nil, err
 	}
 	for i := range paths {
 		x, err := l.login(api.Mapping{Target: l.target, LUN: lun.Number}, c.modelVolume)
 		if err != nil {
-			return nil, err
+			return 0, nil, err
 		}
 		err = x.disk.Write(loadOffset(i), StampedBlock(0), false)
 		x.session.Close()
 		if err != nil {
-			return nil, err
+			return 0, nil, err
 		}
 		disks = append(disks, x.disk)
 	}
-	return disks, nil
+	return lun.Number, disks, nil
 }
 
 // loadStamps is above the model's stamps, which checkAcknowledged looks for on the disks.
@@ -109,13 +113,25 @@ func (l *hostLoad) keepWriting(v *loadedVolume, d *SimDisk, n *SimNode, offset i
 	}
 	for connected := false; ; {
 		connected = connected || d.Session.Reconnect(n) == nil
-		connected = connected && write() == nil
+		if connected {
+			err := write()
+			connected = err == nil
+			if isIOError(err) {
+				l.locked(func() { l.wrong = fmt.Sprintf("a host gets an I/O error from %s through %s: %v", v, n.Name, err) })
+			}
+		}
 		select {
 		case <-l.done:
 			return
 		case <-time.After(writePeriod):
 		}
 	}
+}
+
+// isIOError reports whether a host would pass an error to its application, instead of trying another path.
+func isIOError(err error) bool {
+	status, ok := errors.AsType[*iscsiclient.StatusError](err)
+	return ok && (status.Sense.Key == iscsiclient.KeyMediumError || status.Sense.Key == iscsiclient.KeyHardwareError)
 }
 
 func (l *hostLoad) locked(f func()) {
@@ -144,6 +160,32 @@ func (l *hostLoad) forgetPauses() {
 			v.longest, v.written = 0, time.Now()
 		}
 	})
+}
+
+// awaitWrites waits until each volume takes a write, and counts pauses from then on.
+func (l *hostLoad) awaitWrites() {
+	l.checkPauses(pauseBound{"an outage of the bucket", func(time.Duration) time.Duration { return progressLimit }})
+}
+
+// awaitUploads waits until the bucket has what is acknowledged now. It keeps showing each volume to watch.
+func (l *hostLoad) awaitUploads(watch func(*modelCopy)) {
+	acked := map[*loadedVolume]uint64{}
+	for began := time.Now(); ; time.Sleep(2 * time.Second) {
+		l.observe(l.site)
+		var behind []*loadedVolume
+		for _, v := range l.volumes {
+			watch(v.modelCopy)
+			acked[v] = cmp.Or(acked[v], v.listed.Watermarks.Acked.LSN)
+			if acked[v] == 0 || v.listed.Watermarks.Object.LSN < acked[v] {
+				behind = append(behind, v)
+			}
+		}
+		if len(behind) == 0 {
+			return
+		} else if time.Since(began) > progressLimit {
+			l.failf("no progress: %v do not upload", behind)
+		}
+	}
 }
 
 // checkPauses waits until each volume takes another write. It fails if one has paused for longer than

@@ -127,6 +127,34 @@ func (t simTurn) finishDeletions() {
 	}
 }
 
+// resolveTakeovers deletes the volumes that another site may have taken over, and restores half of
+// them, as the runbook says. Otherwise each would excuse the demands on the whole site.
+func (t simTurn) resolveTakeovers() {
+	for _, t.c = range Those(t.site.copies, func(c *modelCopy) bool { return c.fenced }) {
+		c := t.c
+		t.checkCopy(c)
+		t.perform("verifyVolume", simTurn.verify)
+		t.perform("deleteVolume", func(t simTurn) {
+			if c.listed.Protected {
+				err := ErrorOf(t.api.UnprotectVolume(t.ctx, c.id))
+				c.protected = c.protected && WasRefused(err)
+			}
+			t.as("detachAll").did(ErrorOf(t.api.DetachAll(t.ctx, c.id)))
+			t.as("unmapLUN").unmap()
+			t.delete(api.DeleteVolume{Lost: true})
+		})
+		t.observe(t.site)
+		if !c.gone {
+			continue
+		}
+		t.counts["volumes that were given up after a takeover"]++
+		if t.c = nil; t.chance(0.5) {
+			t.perform("restoreVolume", func(t simTurn) { _ = t.restore(c.modelVolume, c.bucket, api.RestoreVolume{Force: true}) })
+			t.observe(t.site)
+		}
+	}
+}
+
 // demandProgress writes one block of each volume twice, and requires the first write's object to be
 // collected. The other blocks remain for the final restore.
 func (t simTurn) demandProgress() {

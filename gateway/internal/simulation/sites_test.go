@@ -29,6 +29,7 @@ type modelSite struct {
 	outages    []*modelBucket
 	isolated   *SimNode
 	faulty     *SimNode // it lacks the buckets, or loses large packets
+	worn       *SimNode // its drive is failing
 	drained    []string // IDs of the nodes that may be draining
 	down       bool
 	promoted   time.Time // of its last promotion or rebuild
@@ -117,7 +118,7 @@ func (s *simulation) distributeKeys() {
 func (t simTurn) isCluster() bool { return len(t.site.Nodes) > 1 }
 
 func (site *modelSite) working() []*SimNode {
-	return Those(site.Nodes, func(n *SimNode) bool { return n.Running() && n != site.isolated })
+	return Those(site.Nodes, func(n *SimNode) bool { return n.Running() && n != site.isolated && n != site.worn })
 }
 
 // impaired reports whether a present fault may keep the site from serving.
@@ -145,6 +146,7 @@ func (site *modelSite) catalogOf(c *api.Client) catalog.State {
 // start brings all of a site's nodes back.
 func (s *simulation) start(site *modelSite) {
 	site.noteFaults()
+	site.mendDrive()
 	if site.isolated != nil {
 		site.isolated.Isolate(false)
 	}

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/isergate/isergate/internal/transfer"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
@@ -46,6 +47,7 @@ func (l *Lane) carry(ctx context.Context, bytes int) error {
 			l.Abandoned.Add(int64(sent))
 			return fmt.Errorf("%w: %w", objectstore.ErrTransient, err)
 		}
+		transfer.WatchOf(ctx).Advance() // as the S3 client reports progress
 	}
 	return nil
 }
