@@ -57,15 +57,19 @@ func (l *hostLoad) copyOverThinLink() {
 	l.transfer("uploads", l.site.Internet.Up, 2*crossing, func() { // to the bucket and to the mirror
 		l.eachCommand(bursts, func(d *SimDisk, offset int64, data []byte) error { return d.Write(offset, data, false) })
 		l.awaitUploads(func(c *modelCopy) {
-			t := l.simTurn
-			t.c = c
-			if err := t.hasAllReplicas(); err != nil {
-				t.failf("a thin link has cost a copy: %v", err)
+			if len(Those(c.listed.Replicas, func(r api.Replica) bool { return r.InSync })) < len(l.site.Nodes) {
+				l.failf("a thin link has cost %s a copy: %s", c, Briefly(c.listed.Replicas))
+			}
+			if c.listed.Policy.Flush == "object" { // its flushes wait for the link, and a problem says so
+				l.site.noteBucketFault()
 			}
 		})
 	})
 
 	l.site.Internet.Limit(0)
+	l.mustSucceed("the mirror has the bursts, which it would download", func() error {
+		return ErrorOf(l.client(l.site).WaitMirror(l.t.Context(), l.mirror().Name, api.WaitMirror{TimeoutSeconds: 30}))
+	})
 	l.emptyReadCaches()
 	l.site.Internet.Limit(rate)
 	l.transfer("downloads", l.site.Internet.Down, crossing, func() {
