@@ -191,8 +191,7 @@ func (s *backupSite) check(b backups) {
 	if queue := time.Duration(b.readers * b.depth * backupCommand * 8000 / b.mbits); r.slowestCommand > queue*5/4+30*time.Second {
 		s.t.Errorf("%v: retries lose their place, because the whole queue takes only %s", b, queue)
 	}
-	hasMemory := b.readers/b.nodes*b.depth < 32 // otherwise a miss first waits for the memory of a large read
-	if b.mbits == 50 && hasMemory && miss > 1500*time.Millisecond {
+	if b.mbits == 50 && miss > 1500*time.Millisecond {
 		s.t.Errorf("%v: want small misses within 1.5 s", b)
 	}
 }

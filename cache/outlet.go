@@ -20,6 +20,8 @@ type outlet struct {
 	room budget
 	// roomTurn is held by the one read that waits for room, so that volumes take turns.
 	roomTurn *fair.Slots
+	// smallRoom is a further thirty-second, in which small reads pass large ones that have filled the room.
+	smallRoom budget
 }
 
 func (e *Engine) outletOf(url string) *outlet {
@@ -32,10 +34,21 @@ func (e *Engine) outletOf(url string) *outlet {
 			slots: gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
 			lanes: e.destage.NewLanes(e.opt.objectBuffers(), e.opt.spareBuffers(), e.opt.BucketRequests),
 		}
-		o.room.limit = allMemory / 2
+		o.room.limit, o.smallRoom.limit = allMemory/2, allMemory/32
 		e.outlets[url] = o
 	}
 	return o
+}
+
+// tryRoom returns the room from which a read has taken its share, or nil if it has to wait.
+func (o *outlet) tryRoom(share, bytes int64) *budget {
+	switch {
+	case o.room.tryAcquire(share):
+		return &o.room
+	case bytes <= fair.SmallReadBytes && o.smallRoom.tryAcquire(share):
+		return &o.smallRoom
+	}
+	return nil
 }
 
 // allMemory is all the memory for reads, in the parts that rooms count.
