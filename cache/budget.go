@@ -10,7 +10,7 @@ import (
 
 // budget bounds bytes: a volume's dirty ones (invariant P5), which are given back when the object watermark passes the
 // write, or when a landing is aborted; and Engine.ahead.
-// Waiters are served in order.
+// Waiters are served in order, and repeated writes first.
 type budget struct {
 	mu         sync.Mutex
 	used       int64
@@ -31,6 +31,7 @@ type budgetWaiter struct {
 	n          int64
 	ch         chan error  // buffered; receives once per time in line
 	timer      *time.Timer // stopped while nobody waits
+	since      time.Time   // of the first attempt of a repeated write; otherwise zero
 	queued     bool
 	prev, next *budgetWaiter
 }
@@ -111,6 +112,7 @@ func (b *budget) acquire(ctx context.Context, w *budgetWaiter, deadline time.Tim
 	}
 	w.n = n
 	b.pushLocked(w)
+	b.grantLocked() // it may be the first now
 	b.mu.Unlock()
 	if b.inLine != nil {
 		b.inLine()
@@ -142,12 +144,24 @@ func (b *budget) acquire(ctx context.Context, w *budgetWaiter, deadline time.Tim
 
 func (b *budget) pushLocked(w *budgetWaiter) {
 	w.queued, w.prev = true, b.tail
-	if b.tail != nil {
-		b.tail.next = w
+	for w.prev != nil && w.precedes(w.prev) {
+		w.prev, w.next = w.prev.prev, w.prev
+	}
+	if w.prev != nil {
+		w.prev.next = w
 	} else {
 		b.head = w
 	}
-	b.tail = w
+	if w.next != nil {
+		w.next.prev = w
+	} else {
+		b.tail = w
+	}
+}
+
+// precedes reports whether w is a repeated write that first arrived before other.
+func (w *budgetWaiter) precedes(other *budgetWaiter) bool {
+	return !w.since.IsZero() && (other.since.IsZero() || w.since.Before(other.since))
 }
 
 func (b *budget) removeLocked(w *budgetWaiter) {

@@ -26,6 +26,8 @@ const (
 type pacing struct {
 	turn budget    // of 1, held by the first in line
 	last time.Time // when the previous write was due; guarded by turn
+
+	retried retried
 }
 
 // spacing returns how long after the previous write the op is due; 0 if it is not paced.

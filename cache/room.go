@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,12 @@ func chargeOf(payload int64) int64 { return max(roundUp(payload, blockBytes), bl
 // payload. This is where back-pressure acts, and only here. share is nil unless the write awaits a
 // host's data; it is released before a wait for room.
 func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Claim) (*op, error) {
-	office := v.offices.Load()
+	return v.reserveFor(ctx, Range{Off: -1, Len: payload}, share)
+}
+
+// reserveFor is reserve for a write whose offset is known, so that it is recognized if it is repeated.
+func (v *Volume) reserveFor(ctx context.Context, write Range, share *hostshare.Claim) (*op, error) {
+	payload, office := write.Len, v.offices.Load()
 	if err := v.admitWrite(ctx); err != nil {
 		return nil, err
 	}
@@ -89,7 +95,9 @@ func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Cl
 		ctx, done = v.whileServed(ctx)
 		defer done()
 	}
-	err := o.take(ctx, time.Now().Add(wait))
+	now, first := time.Now(), v.pacing.retried.take(write)
+	o.wait.since = first
+	err := o.take(ctx, now.Add(wait))
 	if err == nil {
 		return o, nil
 	}
@@ -99,6 +107,7 @@ func (v *Volume) reserve(ctx context.Context, payload int64, share *hostshare.Cl
 		return nil, ErrStandby
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
 		v.writeRefused(chargeOf(payload))
+		v.pacing.retried.add(write, cmp.Or(first, now))
 		if v.policy.Load().OnUnmet == Error {
 			return nil, fmt.Errorf("no room for a write in %s: %w", wait, ErrBudget)
 		}
@@ -151,10 +160,10 @@ func (e *Engine) giveShared(large, ahead int64) {
 // reserveLanding is reserve for a write whose data may have to come from a host. It holds the host's
 // share or waits for room, never both: a slow host must not hold room that it cannot use yet, and a
 // stalled volume must not hold the share that the host's other volumes need.
-func (v *Volume) reserveLanding(ctx context.Context, n int64) (*op, error) {
+func (v *Volume) reserveLanding(ctx context.Context, off, n int64) (*op, error) {
 	session := hostshare.SessionOf(ctx, hostshare.FromHost)
 	if session == nil {
-		return v.reserve(ctx, n, nil)
+		return v.reserveFor(ctx, Range{off, n}, nil)
 	}
 	share := v.e.fromHosts.Claim(session, n)
 	for {
@@ -164,7 +173,7 @@ func (v *Volume) reserveLanding(ctx context.Context, n int64) (*op, error) {
 		if v.snaps.hold.Load() != nil || v.lockedOut() != nil {
 			share.Release()
 		}
-		o, err := v.reserve(ctx, n, &share)
+		o, err := v.reserveFor(ctx, Range{off, n}, &share)
 		if err != nil {
 			share.Release()
 			return nil, err
@@ -226,6 +235,7 @@ func (o *op) take(ctx context.Context, deadline time.Time) (err error) {
 		return err
 	}
 	defer v.queueing.release(1)
+	o.wait.since = time.Time{} // volumes take turns
 	return o.takeShared(ctx, deadline)
 }
 

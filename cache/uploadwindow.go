@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,33 +47,36 @@ type windowPlace struct {
 	since    time.Time
 }
 
-// enterWindow waits until a write of n bytes may go ahead. The other answers to an unmet level, and a
+// enterWindow waits until a write may go ahead. The other answers to an unmet level, and a
 // bucket that does not respond, leave nothing to pace.
-func (v *Volume) enterWindow(ctx context.Context, n int64) (windowPlace, error) {
+func (v *Volume) enterWindow(ctx context.Context, write Range) (windowPlace, error) {
 	if p := v.policy.Load(); p.Ack != Object || p.OnUnmet != Block || v.uploadsHaveStopped() {
 		return windowPlace{}, nil
 	}
-	if !v.window.line.tryAcquire(n) {
-		if err := v.awaitWindow(ctx, n); err != nil {
+	if !v.window.line.tryAcquire(write.Len) {
+		if err := v.awaitWindow(ctx, write); err != nil {
 			return windowPlace{}, err
 		}
 	}
 	inFlight, _, _ := v.window.line.usage()
-	return windowPlace{n, inFlight, time.Now()}, nil
+	return windowPlace{write.Len, inFlight, time.Now()}, nil
 }
 
 func (v *Volume) uploadsHaveStopped() bool { return v.destage.Failing() || v.destage.Stalled() }
 
-func (v *Volume) awaitWindow(ctx context.Context, n int64) error {
+func (v *Volume) awaitWindow(ctx context.Context, write Range) error {
 	defer v.waits.of(Object).addSince(time.Now())
 	term, wait, o := v.offices.Load(), v.e.opt.CommandWait/2, v.newOp()
 	defer o.leave()
-	err := v.window.line.acquire(ctx, &o.wait, time.Now().Add(wait), n)
+	now, first := time.Now(), v.pacing.retried.take(write)
+	o.wait.since = first
+	err := v.window.line.acquire(ctx, &o.wait, now.Add(wait), write.Len)
 	switch {
 	case err == nil && term != v.offices.Load(): // another owner may have taken the host's retry, and newer writes
-		v.window.line.release(n)
+		v.window.line.release(write.Len)
 		return ErrStandby
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
+		v.pacing.retried.add(write, cmp.Or(first, now))
 		return fmt.Errorf("earlier writes have filled the link to the bucket for %s: %w", wait, ErrBusy)
 	}
 	return err

@@ -41,11 +41,11 @@ func (v *Volume) Reserve(ctx context.Context, off, n int64) (*Landing, error) {
 	if max := v.e.MaxWriteBytes(); n > max {
 		return nil, fmt.Errorf("a write of %d bytes, at most %d go into one: %w", n, max, ErrRange)
 	}
-	place, err := v.enterWindow(ctx, n)
+	place, err := v.enterWindow(ctx, Range{off, n})
 	if err != nil {
 		return nil, err
 	}
-	o, err := v.reserveLanding(ctx, n)
+	o, err := v.reserveLanding(ctx, off, n)
 	if err != nil {
 		v.leaveWindow(place)
 		return nil, err
