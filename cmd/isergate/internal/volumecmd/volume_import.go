@@ -19,6 +19,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/diskimage"
+	"github.com/isergate/isergate/internal/interrupt"
 )
 
 func volumeImportCommand(c *cli.Env) *cobra.Command {
@@ -158,7 +159,7 @@ func reportVerification(c *cli.Env, v diskimage.Verification) {
 func loadImage(ctx context.Context, c *cli.Env, path, volume string, o diskimage.LoadOptions) (_ *diskimage.File, err error) {
 	f := os.Stdin
 	if path != "-" {
-		f, err = os.Open(path)
+		f, err = interrupt.Open(path)
 	}
 	if err != nil && strings.Contains(path, "://") {
 		return nil, api.Errorf(api.CodeInvalid, `cannot import from a URL: use "curl -fL URL | isergate volume import - NAME"`)
