@@ -52,7 +52,9 @@ func (l *hostLoad) copyOverThinLink() {
 	rate := int64(len(bursts)*burstCommands*commandBytes) / int64(crossing.Seconds())
 	l.did(nil, rate, "bytes a second")
 	defer l.site.Internet.Limit(0)
+	defer l.releaseOwners()
 
+	l.pinOwners()
 	l.site.Internet.Limit(rate)
 	l.transfer("uploads", l.site.Internet.Up, 2*crossing, func() { // to the bucket and to the mirror
 		l.eachCommand(bursts, func(d *SimDisk, offset int64, data []byte) error { return d.Write(offset, data, false) })
@@ -67,10 +69,11 @@ func (l *hostLoad) copyOverThinLink() {
 	})
 
 	l.site.Internet.Limit(0)
-	l.mustSucceed("the mirror has the bursts, which it would download", func() error {
+	l.emptyReadCaches()
+	l.pinOwners()
+	l.mustSucceed("the mirror catches up, so that it needs no share of the link", func() error {
 		return ErrorOf(l.client(l.site).WaitMirror(l.t.Context(), l.mirror().Name, api.WaitMirror{TimeoutSeconds: 30}))
 	})
-	l.emptyReadCaches()
 	l.site.Internet.Limit(rate)
 	l.transfer("downloads", l.site.Internet.Down, crossing, func() {
 		l.eachCommand(bursts, func(d *SimDisk, offset int64, want []byte) error {
@@ -81,6 +84,21 @@ func (l *hostLoad) copyOverThinLink() {
 			return err
 		})
 	})
+}
+
+// pinOwners keeps the cluster from balancing the loaded volumes, because a handover ends their transfers.
+func (l *hostLoad) pinOwners() {
+	for _, v := range l.volumes {
+		l.mustSucceed("moveVolume", func() error {
+			return l.client(l.site).MoveVolume(l.t.Context(), v.id, api.MoveVolume{Node: v.listed.Owner, TimeoutSeconds: 10})
+		})
+	}
+}
+
+func (l *hostLoad) releaseOwners() {
+	for _, v := range l.volumes {
+		l.perform("releaseVolume", func(t simTurn) { t.did(t.api.ReleaseVolume(t.ctx, v.id), v.name) })
+	}
 }
 
 // transfer fails if run takes much longer than the link needs, or if much of what it carried was discarded.
