@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -18,6 +19,8 @@ type pace struct {
 	due    LSN
 	since  time.Duration // when it last owed nothing older
 	steady time.Duration // it has kept up from then on
+	owed   bool          // it lacked due when that was noted
+	took   time.Duration // how long it owed the answer before that
 
 	returns  int           // how often it has come back, each time soon after the last
 	returned time.Duration // when it last did
@@ -57,9 +60,36 @@ func (n *Node) noteReturn(set []Member) {
 
 // measure brings a replica's pace up to date.
 func (n *Node) measure(p *peer) {
-	if p.streaming && p.acked >= p.pace.due {
-		p.pace.due, p.pace.since = n.state.Log.End(), n.now
+	if !p.streaming || p.acked < p.pace.due {
+		return
 	}
+	p.pace.took = n.owing(p)
+	p.pace.due, p.pace.since = n.state.Log.End(), n.now
+	p.pace.owed = p.acked < p.pace.due
+}
+
+// owing returns how long a replica has owed an answer.
+func (n *Node) owing(p *peer) time.Duration {
+	if !p.pace.owed {
+		return 0
+	}
+	return n.now - p.pace.since
+}
+
+// CommonLag returns how long even the fastest replica of the in-sync set takes to answer an owner.
+// It is 0 unless there are two to compare.
+func (n *Node) CommonLag() time.Duration {
+	least, compared := time.Duration(math.MaxInt64), 0
+	for _, m := range n.cfg.InSync {
+		if p := n.peer(m.Node); p != nil && p.streaming {
+			least = min(least, max(p.pace.took, n.owing(p)))
+			compared++
+		}
+	}
+	if compared < 2 {
+		return 0
+	}
+	return least
 }
 
 // slow reports whether a replica, or the connection to it, has been behind for longer than d.

@@ -74,6 +74,8 @@ type round struct {
 	silent  []uuid.UUID
 	volumes []*Volume
 
+	congestion congestion // outlasts the round
+
 	takingOver bool // see Volume.takingOver; true if it is for any volume
 
 	room  int               // for so many more volumes to be handed over

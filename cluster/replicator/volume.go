@@ -340,7 +340,8 @@ func (v *Volume) visit(x *round) (moves bool) {
 	if !v.advance(now) {
 		return false
 	}
-	v.node.Tolerate(v.r.pace().Write(0))
+	x.congestion.observe(now, v.node.CommonLag())
+	v.node.Tolerate(max(v.r.pace().Write(0), x.congestion.tolerance(now)))
 	v.connect(x.peers)
 	v.node.Avoid(x.avoided(v.id))
 	v.miss(x)

@@ -42,8 +42,50 @@ func TestMigrationsKeepAllCopies(t *testing.T) {
 	}
 }
 
-// migrate fills new volumes at once over a link, and checks their copies until all is uploaded.
-func migrate(t *testing.T, site *WorldSite, disks int, size, bytesPerSecond int64) {
+// Hosts queue more than the equally slow disks of three nodes write in five seconds, so every replica
+// answers late.
+func TestDeepQueuesKeepAllCopies(t *testing.T) {
+	const disks, depth, step = 6, 64, 256 << 10
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, site := w.T, w.NewSite("a", SiteOptions{Bucket: w.NewBucket("first"), Nodes: 3})
+		s := spreadVolumes(t, site, disks, depth*step)
+		for _, n := range site.Nodes {
+			n.SyncDelay.Store(int64(300 * time.Millisecond))
+			defer n.SyncDelay.Store(0)
+		}
+		var writers sync.WaitGroup
+		var done atomic.Int64
+		defer writers.Wait()
+		for i := range disks {
+			v, err := ChurnSite{WorldSite: site, T: t}.Engine(fmt.Sprint("v", i))
+			NoError(t, err)
+			for j := range int64(depth) {
+				writers.Go(func() {
+					defer done.Add(1)
+					l, err := v.Reserve(t.Context(), j*step, step)
+					if err == nil {
+						err = l.Commit(t.Context(), false)
+					}
+					if err != nil {
+						t.Errorf("volume v%d: %v", i, err)
+					}
+				})
+			}
+		}
+		began := time.Now()
+		for ; done.Load() < disks*depth; time.Sleep(100 * time.Millisecond) {
+			if r := s.State().Redundancy(); r != (meta.Redundancy{Volumes: disks}) {
+				t.Fatalf("after %v: %+v", time.Since(began), r)
+			}
+		}
+		if took := time.Since(began); took < 5*time.Second {
+			t.Errorf("the writes took only %v, which is no overload", took)
+		}
+	})
+}
+
+// spreadVolumes creates volumes with three copies, and gives each node a third of them.
+func spreadVolumes(t *testing.T, site *WorldSite, disks int, size int64) PlacedSite {
 	s, complete := PlacedSite{WorldSite: site}, meta.Redundancy{Volumes: disks}
 	for i := range disks {
 		NoError(t, ErrorOf(s.Client().CreateVolume(t.Context(), api.CreateVolume{Name: fmt.Sprint("v", i), SizeBytes: size})))
@@ -53,6 +95,12 @@ func migrate(t *testing.T, site *WorldSite, disks int, size, bytesPerSecond int6
 		NoError(t, s.Client().MoveVolume(t.Context(), fmt.Sprint("v", i), api.MoveVolume{Node: s.Nodes[i%3].Cfg.Cluster.Listen, TimeoutSeconds: 60}))
 	}
 	time.Sleep(5 * time.Second)
+	return s
+}
+
+// migrate fills new volumes at once over a link, and checks their copies until all is uploaded.
+func migrate(t *testing.T, site *WorldSite, disks int, size, bytesPerSecond int64) {
+	s, complete := spreadVolumes(t, site, disks, size), meta.Redundancy{Volumes: disks}
 	site.Internet.Limit(bytesPerSecond)
 	defer site.Internet.Limit(0)
 
