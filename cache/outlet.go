@@ -20,7 +20,7 @@ type outlet struct {
 	room budget
 	// roomTurn is held by the one read that waits for room, so that volumes take turns.
 	roomTurn *fair.Slots
-	// smallRoom is a further thirty-second, in which small reads pass large ones that have filled the room.
+	// smallRoom lets small reads pass large ones that have filled the room.
 	smallRoom budget
 }
 
@@ -34,7 +34,7 @@ func (e *Engine) outletOf(url string) *outlet {
 			slots: gc.NewSlots(min(int(e.opt.ArenaBytes/4/e.opt.MaxObjectBytes), e.opt.DestageParallel)),
 			lanes: e.destage.NewLanes(e.opt.objectBuffers(), e.opt.spareBuffers(), e.opt.BucketRequests),
 		}
-		o.room.limit, o.smallRoom.limit = allMemory/2, allMemory/32
+		o.room.limit, o.smallRoom.limit = roomParts, allMemory/2-roomParts
 		e.outlets[url] = o
 	}
 	return o
@@ -54,8 +54,11 @@ func (o *outlet) tryRoom(share, bytes int64) *budget {
 // allMemory is all the memory for reads, in the parts that rooms count.
 const allMemory = 1 << 20
 
+// roomParts is the size of a room. With smallRoom, it makes up half of the memory.
+const roomParts = allMemory/2 - allMemory/32
+
 // shareOf is what a read takes of a room: its part of the arena. One that is too large for a room
 // takes all of it, and more of the memory than half.
 func (e *Engine) shareOf(bytes int64) int64 {
-	return min(max(bytes*allMemory/(e.opt.ArenaBytes/4), 1), allMemory/2)
+	return min(max(bytes*allMemory/(e.opt.ArenaBytes/4), 1), roomParts)
 }
