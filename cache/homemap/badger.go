@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/dgraph-io/badger/v4"
 	"github.com/dgraph-io/badger/v4/options"
@@ -685,13 +686,33 @@ func (s *Badger) Close() error {
 	s.closed = true
 	var err error
 	if s.db != nil {
-		err = s.db.Close()
+		var abandoned bool
+		if abandoned, err = closeDB(s.db, s.dir); abandoned { // Badger still runs, so the directory stays locked
+			return fmt.Errorf("homemap: close %s: cannot write to its disk: %w", s.dir, err)
+		}
 	}
 	unlockDir(s.lock)
 	if err != nil {
 		return fmt.Errorf("homemap: close %s: %w", s.dir, err)
 	}
 	return nil
+}
+
+// closeDB stops waiting once the directory cannot be written, because Badger would repeat its last
+// flush for ever. That flush holds nothing that its log lacks.
+func closeDB(db *badger.DB, dir string) (abandoned bool, _ error) {
+	closed := make(chan error, 1)
+	go func() { closed <- db.Close() }()
+	for {
+		select {
+		case err := <-closed:
+			return false, err
+		case <-time.After(2 * time.Second):
+		}
+		if err := probe(dir); err != nil && !outOfFiles(err) {
+			return true, err
+		}
+	}
 }
 
 // badgerLog passes Badger's messages on. Its information is debugging to us, and so are its warnings: statistics of its caches.

@@ -82,6 +82,19 @@ func verifyFill(s Store) error {
 	return nil
 }
 
+// Badger cannot create the table for its last flush, as on a dead disk.
+func TestBadgerClosesOnADiskThatTakesNoWrites(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "maps")
+	s := mustOpenBadger(t, dir)
+	put(t, s, volume, Record{Pages, 1, []byte("kept")})
+	if err := os.Rename(dir, dir+".away"); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.Close(); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("Close returned %v, want the disk's error", err)
+	}
+}
+
 func TestBadgerReopen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "a", "b")
 	s := mustOpenBadger(t, dir)
