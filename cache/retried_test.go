@@ -3,6 +3,7 @@ package cache
 import (
 	"errors"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,11 @@ func TestRepeatedWritesKeepTheirPlace(t *testing.T) {
 		w := newWorld()
 		o := w.options(t)
 		o.DirtyBudget = 1 << 20
+		o.Events = func(e Event) {
+			if e.Type == "contract_unmet" && !strings.Contains(e.Text, "hosts write faster") {
+				t.Errorf("the event does not name the cause: %s", e.Text)
+			}
+		}
 		e, err := Open(t.Context(), o)
 		succeed(t, err)
 		defer closeEngine(t, e)

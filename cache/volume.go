@@ -487,7 +487,13 @@ func (v *Volume) obstacle(level Level, objectErr string) string {
 	if s := v.integrity.Damage(); level == Object && s.Gap() {
 		return cmp.Or(objectErr, s.Summary())
 	}
-	return cmp.Or(objectErr, v.e.space.why())
+	if why := cmp.Or(objectErr, v.e.space.why()); why != "" || level == Object {
+		return why
+	}
+	if used, allowed := v.budget.allowance(); float64(used) >= rampStart*float64(allowed) {
+		return "hosts write faster than the data is uploaded, so the volume has used its room for dirty data"
+	}
+	return ""
 }
 
 // outOfReach says why a level is not reached, as far as it is known.

@@ -601,7 +601,8 @@ func stuck(s *api.VolumeSummary) bool {
 // suspectBucket replaces the next step if a volume is stuck, because less load would not help.
 func (f *finding) suspectBucket(s *api.VolumeSummary) {
 	if stuck(s) {
-		f.Next = "No upload is completing. Check that the bucket responds, and then the bandwidth to it and the upload limit."
+		f.Next = "No upload of the volume has completed for 10 s. If \"isergate status\" shows an upload rate, the link or the upload limit is too slow for the load. " +
+			"Otherwise check that the bucket responds."
 		f.Command, f.takesVolume = "isergate doctor", false
 	}
 }
