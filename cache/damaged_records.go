@@ -2,6 +2,7 @@ package cache
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -58,6 +59,8 @@ func (d *damagedBlock) describe() string {
 type damagedBlocks struct {
 	mu   sync.Mutex
 	list []damagedBlock // in the order of their discovery
+
+	surveyed journal.Location // the first of the list at the last survey
 }
 
 // noteDamage is journal.Options.OnDamage. A block that no volume has dirty is only a copy of the bucket's data.
@@ -99,6 +102,37 @@ func (v *Volume) noteDamage(d damagedBlock) {
 	v.damaged.mu.Unlock()
 	if isNew {
 		v.event("error", "journal_damaged", damageError([]damagedBlock{d}).Error())
+	}
+}
+
+// surveyDamage reads all dirty data once after an upload has met a damaged block. Uploads stop at that
+// block, so the list would otherwise lack those after it.
+func (v *Volume) surveyDamage(ctx context.Context) {
+	list := v.damagedBlocks()
+	if len(list) == 0 {
+		return
+	}
+	v.damaged.mu.Lock()
+	done := v.damaged.surveyed == list[0].at
+	v.damaged.surveyed = list[0].at
+	v.damaged.mu.Unlock()
+	if done {
+		return
+	}
+	block := make([]byte, blockBytes)
+	for _, rec := range v.destage.Records() {
+		if rec.Kind != journal.KindData {
+			continue
+		}
+		for off := int64(0); off < int64(rec.PayloadBytes); off += blockBytes {
+			if ctx.Err() != nil || v.serving() != nil {
+				return
+			}
+			err := v.e.journal.ReadAt(rec.Loc, off, block[:min(blockBytes, int64(rec.PayloadBytes)-off)]) // it reports damage
+			if err != nil && len(v.damagedBlocks()) == maxDamagedBlocks {
+				return
+			}
+		}
 	}
 }
 

@@ -206,6 +206,9 @@ func (h destageHost) RenewEpoch() {
 
 func (h destageHost) Fatal(ctx context.Context, err error) error {
 	v := h.v
+	if isLocalDamage(err) {
+		v.surveyDamage(ctx)
+	}
 	switch {
 	case errors.Is(err, ErrSetBack):
 		return v.stopSetBack(err)

@@ -39,7 +39,7 @@ func (e *evaluation) damagedJournal(node string, x api.Fault, s *api.VolumeSumma
 		f.summarize = func(volumes string) string {
 			text := fmt.Sprintf("The journal's disk on node %s cannot return data of %s that is not uploaded yet", e.name(node), volumes)
 			if f.Severity == api.SeverityCritical {
-				return text + ", so reads of those blocks fail and uploads wait."
+				return text + ", so uploads wait, and those blocks cannot be read until they are overwritten."
 			}
 			return text + "."
 		}
@@ -52,7 +52,8 @@ func (e *evaluation) damagedJournal(node string, x api.Fault, s *api.VolumeSumma
 	}
 	f.Severity = api.SeverityCritical
 	f.Next = "Check that disk and the kernel's log, and keep the journal: uploads resume if it becomes readable. If it does not, copy the volume to other " +
-		"storage from a host while it is still served, and restore the blocks that the details name from a backup."
+		`storage from a host with "qemu-img convert --salvage" or ddrescue, restore the blocks that the details name from a backup, and run ` +
+		`"isergate volume delete NAME --lost". Overwriting those blocks does not resume the uploads.`
 	if e.Overview.Member {
 		f.Next = "The volume moves within seconds if another node has a good copy, so start any node that is down. " + f.Next
 	}

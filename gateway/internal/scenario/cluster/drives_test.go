@@ -414,3 +414,26 @@ func TestDriveThatReadsSlowlyIsAvoided(t *testing.T) {
 		s.AwaitSettled()
 	})
 }
+
+// An operator follows the problem's advice, and no host has read the blocks before.
+func TestSingleNodeListsAllUnreadableBlocks(t *testing.T) {
+	runDriveSite(t, 1, func(s driveSite) {
+		const secondAt = 300 << 10
+		s.loseBuckets()
+		s.writeSector()
+		NoError(s.t, s.Disk.Write(secondAt, sectorData, true))
+		for filler := make([]byte, 256<<10); filler[0] < 52; filler[0]++ { // displaces it from memory
+			NoError(s.t, s.Disk.Write(512<<10, filler, false))
+		}
+		s.breakSector(s.owner)
+		s.mendBuckets()
+		time.Sleep(2 * time.Minute)
+		s.mustBlameDisk("node_impaired:journal_damaged", sectorBytes, fmt.Sprint("bytes ", secondAt), "--lost")
+
+		s.Disk.Session.Close()
+		time.Sleep(time.Second)
+		NoError(s.t, s.Client().DeleteTarget(s.t.Context(), IQN))
+		NoError(s.t, s.Client().DeleteVolume(s.t.Context(), "v", api.DeleteVolume{Lost: true}))
+		s.Await("no problem is open", func() bool { return s.Problems() == "" })
+	})
+}
