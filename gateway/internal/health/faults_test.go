@@ -75,7 +75,7 @@ const (
 	pastEvents = `bucket_loss_accepted bucket_repaired collection_failed config_reloaded health_records_lost history_changed meter_reset
 		home_map_old home_map_rebuild home_map_rebuilt import_abandoned journal_superseded login_refused lun_unmapped_in_use
 		mirror_repaired mirror_switched read_cache_truncated reservations_cleared rollback_interrupted stale_lun_refused token_outlives_creator
-		site_rebuilt site_record_damaged standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_restored
+		site_rebuilt site_record_damaged standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_renamed volume_restored
 		volume_rolled_back volume_set_aside volume_taken_over unconfirmed_writes_discarded`
 	// adviceEvents comment on a configuration that works.
 	adviceEvents = "config_warning"
