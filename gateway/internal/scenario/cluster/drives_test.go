@@ -420,11 +420,8 @@ func TestSingleNodeListsAllUnreadableBlocks(t *testing.T) {
 	runDriveSite(t, 1, func(s driveSite) {
 		const secondAt = 300 << 10
 		s.loseBuckets()
-		s.writeSector()
 		NoError(s.t, s.Disk.Write(secondAt, sectorData, true))
-		for filler := make([]byte, 256<<10); filler[0] < 52; filler[0]++ { // displaces it from memory
-			NoError(s.t, s.Disk.Write(512<<10, filler, false))
-		}
+		s.writeSector() // in the same object
 		s.breakSector(s.owner)
 		s.mendBuckets()
 		time.Sleep(2 * time.Minute)
