@@ -305,7 +305,12 @@ func TestCompatStoredLevel8(t *testing.T) {
 			s.start().run("recovery", "rebuild")
 			s.wantImages("after the rebuild", level8Cached)
 			s.wantCatalogue()
-			s.fails(exitFailed, "its import did not finish", "volume", "restore", "--from", fixtureBucket, "--volume", "moved", "--force")
+			unfinished := s.show("moved").UnfinishedImport
+			if unfinished == nil {
+				t.Fatal("the rebuild has not listed the import as interrupted")
+			}
+			s.Interrupted = unfinished.Interrupted // the bucket has no record of that time
+			s.resumeImport()
 		})
 	}
 }
