@@ -424,6 +424,13 @@ func TestHungBucketLeavesBuilders(t *testing.T) {
 
 // Readers whose bucket hangs leave those of another bucket, and of the journal, the memory and the fetches to go on.
 func TestHungBucketLeavesReaders(t *testing.T) {
+	for _, sizes := range [][]int64{{4096, 128 << 10, 512 << 10}, {512 << 10, 4096, 128 << 10}, {128 << 10, 512 << 10, 4096}} {
+		t.Run(fmt.Sprint(sizes), func(t *testing.T) { hungBucketLeavesReaders(t, sizes) })
+	}
+}
+
+// hungBucketLeavesReaders starts the reads of each hung volume in the order of sizes.
+func hungBucketLeavesReaders(t *testing.T, sizes []int64) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld()
 		o := w.options(t)
@@ -453,7 +460,7 @@ func TestHungBucketLeavesReaders(t *testing.T) {
 		ended := make(chan error, 1000)
 		readers := 0
 		for _, v := range hung {
-			for _, n := range []int64{4096, 128 << 10, 512 << 10} {
+			for _, n := range sizes {
 				for off := int64(0); off+n <= 2<<20; off += max(n, 64<<10) {
 					readers++
 					go func() {
@@ -464,9 +471,9 @@ func TestHungBucketLeavesReaders(t *testing.T) {
 						ended <- err
 					}()
 				}
+				synctest.Wait() // all of them wait for the bucket, or for room
 			}
 		}
-		synctest.Wait() // all of them wait for the bucket, or for room
 		began := time.Now()
 		for off := int64(0); off < 2<<20; off += 256 << 10 {
 			wantBytes(t, well, off, 256<<10, 7)

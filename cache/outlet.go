@@ -5,6 +5,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/gc"
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/tier"
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
 )
 
@@ -40,15 +41,48 @@ func (e *Engine) outletOf(url string) *outlet {
 	return o
 }
 
-// tryRoom returns the room from which a read has taken its share, or nil if it has to wait.
-func (o *outlet) tryRoom(share, bytes int64) *budget {
+// roomShare is what a read holds of an outlet's room and smallRoom.
+type roomShare struct{ main, small int64 }
+
+// tryRoom takes a read's share, unless the read has to wait for it.
+func (o *outlet) tryRoom(held *roomShare, share, bytes int64) bool {
 	switch {
 	case o.room.tryAcquire(share):
-		return &o.room
+		held.main = share
 	case bytes <= fair.SmallReadBytes && o.smallRoom.tryAcquire(share):
-		return &o.smallRoom
+		held.small = share
+	default:
+		return false
+	}
+	return true
+}
+
+// awaitRoom waits for a read's share. One that exceeds the room takes the rest from smallRoom, so that
+// small reads do not add to it.
+func (o *outlet) awaitRoom(p *work.Timeout, w *budgetWaiter, held *roomShare, share int64) error {
+	main := min(share, roomParts)
+	if err := o.room.acquire(p.Context(), w, p.Deadline(), main); err != nil {
+		return err
+	}
+	held.main = main
+	if share > main {
+		if err := o.smallRoom.acquire(p.Context(), w, p.Deadline(), share-main); err != nil {
+			return err
+		}
+		held.small = share - main
 	}
 	return nil
+}
+
+// leaveRoom returns what a read holds. It may be called again.
+func (o *outlet) leaveRoom(held *roomShare) {
+	if held.main > 0 {
+		o.room.release(held.main)
+	}
+	if held.small > 0 {
+		o.smallRoom.release(held.small)
+	}
+	*held = roomShare{}
 }
 
 // allMemory is all the memory for reads, in the parts that rooms count.
@@ -57,8 +91,8 @@ const allMemory = 1 << 20
 // roomParts is the size of a room. With smallRoom, it makes up half of the memory.
 const roomParts = allMemory/2 - allMemory/32
 
-// shareOf is what a read takes of a room: its part of the arena. One that is too large for a room
-// takes all of it, and more of the memory than half.
+// shareOf is what a read takes of the rooms: its part of the arena. One that is too large for them
+// takes all of both, and more of the memory than half.
 func (e *Engine) shareOf(bytes int64) int64 {
-	return min(max(bytes*allMemory/(e.opt.ArenaBytes/4), 1), roomParts)
+	return min(max(bytes*allMemory/(e.opt.ArenaBytes/4), 1), allMemory/2)
 }
