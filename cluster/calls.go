@@ -59,6 +59,7 @@ func (m *Member) listen() (err error) {
 	calls.HandleFunc("POST /check", m.answerCheck)
 	calls.HandleFunc("POST /pace", m.hearPace)
 	calls.HandleFunc("POST /extend", m.hearExtension)
+	calls.HandleFunc("POST /withdraw", m.hearWithdrawal)
 	calls.HandleFunc("POST /ping", func(w http.ResponseWriter, _ *http.Request) { reply(w, struct{}{}) })
 	m.serve(m.calls, calls)
 	join := http.NewServeMux()

@@ -116,16 +116,16 @@ func (m *Member) examine(node uuid.UUID, c contact, majority bool) contact {
 		m.opt.Logger.Info("a peer is silent", "peer", node, "for", missed)
 		c.silent = true
 	case c.unheard%ticksPerHeartbeat == 0:
-		m.done.Go(func() { m.ping(node) })
+		m.done.Go(func() { m.notify(node, "/ping") }) // makes an idle peer say something
 	}
 	return c
 }
 
-// ping makes an idle peer say something. An older release refuses the call, which serves as well.
-func (m *Member) ping(node uuid.UUID) {
-	if _, pending := m.pinging.LoadOrStore(node, true); pending {
+// notify makes a call without content, unless the peer still owes the answer to the last one.
+func (m *Member) notify(node uuid.UUID, path string) {
+	if _, pending := m.notifying.LoadOrStore(node, true); pending {
 		return
 	}
-	defer m.pinging.Delete(node)
-	_ = m.poll(node, "/ping", nil, new(struct{})) // the endpoint notes any answer
+	defer m.notifying.Delete(node)
+	_ = m.poll(node, path, nil, new(struct{})) // the endpoint notes any answer, even an older release's refusal
 }

@@ -60,3 +60,33 @@ func TestSlowNodeOutlastsItsLease(t *testing.T) {
 		}
 	})
 }
+
+func TestFailedLogCostsOnlyTheLease(t *testing.T) {
+	t.Run("follower", func(t *testing.T) { failLog(t, false) })
+	t.Run("leader", func(t *testing.T) { failLog(t, true) })
+}
+
+func failLog(t *testing.T, leads bool) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f := founded(t, 3)
+		for _, n := range f.nodes {
+			n.opt.Lease = 4 * heartbeat
+			n.restart()
+			f.settled(f.nodes...)
+		}
+		victim := f.leader(f.nodes...)
+		if !leads {
+			victim = without(f.nodes, victim)[0]
+		}
+		observer, began := without(f.nodes, victim)[0], time.Now()
+		victim.disk.fail()
+		f.until("the expiry", func() bool { return observer.member.State().Lease(victim.member.ID()).Expired })
+		// Its last renewal may begin a quarter of a lease after the failure.
+		if took, want := time.Since(began), grace(victim.opt.Lease)+victim.opt.Lease/4+heartbeat/2; took > want {
+			t.Errorf("the lease expired after %v, want at most %v", took, want)
+		}
+		if !victim.member.MayBeReplaced() {
+			t.Error("the node keeps its hosts")
+		}
+	})
+}

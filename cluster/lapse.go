@@ -59,7 +59,8 @@ func (m *Member) MayBeReplaced() bool {
 	case left < -shortLapse, recorded == nil, recorded.Expired:
 		return true
 	case m.engine.Load() == nil: // without Raft, the node would not learn of an expiry
-		return !m.tolerated.Load().Holds(now)
+		t := m.trouble.Load()
+		return t != nil && t.health == Failed || !m.tolerated.Load().Holds(now)
 	}
 	return !m.inTouch.Load()
 }

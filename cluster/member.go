@@ -59,10 +59,11 @@ type Member struct {
 	extensions extensions
 	silent     atomic.Pointer[silentSet]
 	inTouch    atomic.Bool // a majority was heard, as of the detector's last tick
-	pinging    sync.Map    // has the peers that owe the answer to a ping
+	notifying  sync.Map    // has the peers that owe an answer to notify
 	rounds     rounds
 	lock       []byte // see lockName; nil if it is unknown
 
+	withdrawals sync.Map               // when each peer last said that its Raft has failed
 	snapshotErr atomic.Pointer[error]  // see SnapshotError
 	logged      []*meta.Authority      // the authorities in the local log when the member was opened
 	expiry      atomic.Int64           // of the certificate in use, in Unix seconds
@@ -206,6 +207,9 @@ func (m *Member) supervise(e *engine, s store) {
 			m.opt.Logger.Error("this node stopped participating in the cluster", "state", end.health, "err", end.err)
 		}
 		m.engine.Store(nil)
+		if end.health == Failed && end.err != nil { // a copy must not speak for the node
+			m.done.Go(m.withdraw)
+		}
 		if !e.stopUntil(m.life) {
 			m.stuck.Store(true)
 			return
@@ -238,7 +242,7 @@ func (m *Member) resume(s store) *engine {
 	if err != nil {
 		m.trouble.Store(&trouble{Failed, err})
 		m.opt.Logger.Error("this node stopped participating in the cluster", "state", Failed, "err", err)
-		<-m.life.Done()
+		m.withdraw()
 		return nil
 	}
 	m.trouble.Store(nil)

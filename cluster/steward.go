@@ -106,11 +106,11 @@ func (w steward) spare(elected time.Time, pace Pace, promised func(uuid.UUID) ti
 	}
 }
 
-// spareSlow gives the nodes that are not silent more time to renew. They do not serve without a
+// spareSlow gives the nodes that have not failed more time to renew. They do not serve without a
 // lease, but a short stall then moves no volumes.
-func (w steward) spareSlow(silent []uuid.UUID, timeout time.Duration) {
+func (w steward) spareSlow(failed []uuid.UUID, timeout time.Duration) {
 	for node, x := range w {
-		if until := x.renewed.Add(timeout); until.After(x.spared) && !slices.Contains(silent, node) {
+		if until := x.renewed.Add(timeout); until.After(x.spared) && !slices.Contains(failed, node) {
 			x.spared = until
 		}
 	}
@@ -200,7 +200,7 @@ func (e *engine) steward(ctx context.Context, w steward) {
 		}
 		w.spare(begun, m.Pace(), m.extensions.promisedUntil) // after now was read: see extendLease
 		silent, _ := m.Silent()
-		w.spareSlow(silent, m.Pace().Lease(m.opt.slowNodeTimeout()))
+		w.spareSlow(slices.Concat(silent, m.withdrawn()), m.Pace().Lease(m.opt.slowNodeTimeout()))
 		b.reports = m.recentReports()
 		if c := w.look(now, s, !samePlaces(s, owned), &b.usage); c != nil {
 			err := m.run(ctx, c)

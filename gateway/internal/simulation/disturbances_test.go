@@ -16,8 +16,6 @@ type disturbance struct {
 	run  func(*hostLoad)
 }
 
-const driveDies = "a drive dies"
-
 var disturbances = []disturbance{
 	{"a node dies", func(l *hostLoad) { l.killNode(l.victim(), afterDeath) }},
 	{"the nodes stop one by one", func(l *hostLoad) { l.stagger(func(n *SimNode) { l.did(n.Stop(), n.Name, "has stopped") }) }},
@@ -27,7 +25,7 @@ var disturbances = []disturbance{
 	{"a process pauses", (*hostLoad).pauseProcess},
 	{"the nodes lose power one by one", func(l *hostLoad) { l.stagger(l.cutPower) }},
 	{"disks are copied over a thin link", (*hostLoad).copyOverThinLink},
-	{driveDies, (*hostLoad).loseDrive},
+	{"a drive dies", (*hostLoad).loseDrive},
 	{"sectors become unreadable", (*hostLoad).breakSectors},
 	{"a drive reads slowly", (*hostLoad).slowReads},
 }
@@ -79,14 +77,11 @@ func disturbanceActions() (actions []simAction) {
 }
 
 // lastDisturbances follow the phase of progress. The seed's number chooses them, so that the six default
-// seeds of the recommended site cover all but a drive's death.
+// seeds of the recommended site cover all.
 func (s *simulation) lastDisturbances() {
 	const turns = 6
 	for i := int(s.seed / 2 % turns); s.recommended && i < len(disturbances); i += turns {
-		// The pause after a drive's death can exceed its bound by half a second, so only campaigns check it.
-		if d := disturbances[i]; d.name != driveDies || s.seed >= firstSlowSeed {
-			simTurn{simulation: s, site: s.sites[0]}.outlast(d)
-		}
+		simTurn{simulation: s, site: s.sites[0]}.outlast(disturbances[i])
 	}
 }
 
