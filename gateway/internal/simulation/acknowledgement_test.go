@@ -104,7 +104,7 @@ func (t simTurn) cloneAlone() {
 		}
 	}
 	defer mend()
-	defer t.site.noteBucketFault()
+	defer t.site.noteCutOff()
 	for _, n := range peers {
 		n.LoseBuckets(0)
 	}

@@ -18,12 +18,17 @@ const aftermath = 20 * time.Second
 type faultTimes struct {
 	node, bucket time.Time
 	drive        time.Time // a node's drive failed
-	cutOff       time.Time // one node alone lacked the buckets
+	cutOff       time.Time // some nodes lacked the buckets, and others had them
 }
 
 func (site *modelSite) noteNodeFault() { site.lastFault.node = time.Now() }
 
 func (site *modelSite) noteBucketFault() { site.lastFault.bucket = time.Now() }
+
+func (site *modelSite) noteCutOff() {
+	site.noteBucketFault()
+	site.lastFault.cutOff = time.Now()
+}
 
 func (site *modelSite) noteDriveFault() {
 	site.noteNodeFault()
@@ -42,7 +47,7 @@ func (site *modelSite) noteFaults() {
 		site.noteDriveFault()
 	}
 	if site.faulty != nil && site.faulty.BucketFault.Load() != nil {
-		site.lastFault.cutOff = time.Now()
+		site.noteCutOff()
 	}
 }
 

@@ -106,7 +106,7 @@ func exportDisk(ctx context.Context, client *api.Client, c *modelCopy, suffix st
 // checkDisk reads a volume or snapshot through its gateway.
 func (s *simulation) checkDisk(c *modelCopy, suffix string, want modelImages) (got modelImage, ok bool) {
 	twoNodesOut := len(c.site.drained) > 0 && c.site.impaired()
-	excused := c.mayFail() || len(c.site.outages) > 0 || twoNodesOut
+	excused := c.mayFail() || len(c.site.outages) > 0 || twoNodesOut || c.lostOnlyReplica()
 	err := s.persist(c.site, Either(excused, 0, 90*time.Second), func(ctx context.Context, client *api.Client) (err error) {
 		got, err = exportDisk(ctx, client, c, suffix)
 		return err

@@ -148,6 +148,7 @@ type modelCopy struct {
 	gone    bool
 
 	sharesKeys bool // it was restored below format level 6
+	replicated bool // it has been listed with a second replica in sync
 
 	contested   [2]bool // another site may have taken it over in that bucket
 	publishedIn [2]bool // its site has published it there, as its bucket or mirror
@@ -165,6 +166,12 @@ func (c *modelCopy) mayPurge() bool { return c.purging || !c.gone && c.expired(t
 
 // mayFail reports whether the copy may be unreadable for good. It must never return wrong data.
 func (c *modelCopy) mayFail() bool { return c.fenced || c.damaged || c.leaving || c.mayPurge() }
+
+// lostOnlyReplica reports whether the owner of a new copy has failed before another replica was in sync.
+func (c *modelCopy) lostOnlyReplica() bool {
+	owns := func(n *SimNode) bool { return n.Name == c.listed.OwnerName }
+	return !c.replicated && slices.ContainsFunc(c.site.Nodes, owns) && !slices.ContainsFunc(c.site.working(), owns)
+}
 
 // mayReadAnotherSite reports whether a rollback has freed the copy's object keys for another site.
 func (c *modelCopy) mayReadAnotherSite() bool {

@@ -101,6 +101,7 @@ func (s *simulation) observe(site *modelSite) {
 		if c == nil {
 			c = s.adopt(site, listed)
 		}
+		c.replicated = c.replicated || len(Those(listed.Replicas, func(r api.Replica) bool { return r.InSync })) > 1
 		if c.listed = listed; c.bucket != s.bucketAt(listed.Bucket) {
 			if moved := c.bucket != nil; moved && c.hasIntruder(s.bucketAt(listed.Bucket)) {
 				c.fenced = true
