@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/objectstore/backoff"
 )
 
@@ -27,7 +28,7 @@ type pacing struct {
 	turn budget    // of 1, held by the first in line
 	last time.Time // when the previous write was due; guarded by turn
 
-	retried retried
+	retried work.Retries[Range]
 }
 
 // spacing returns how long after the previous write the op is due; 0 if it is not paced.

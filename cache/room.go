@@ -95,7 +95,7 @@ func (v *Volume) reserveFor(ctx context.Context, write Range, share *hostshare.C
 		ctx, done = v.whileServed(ctx)
 		defer done()
 	}
-	now, first := time.Now(), v.pacing.retried.take(write)
+	now, first := time.Now(), v.pacing.retried.Take(write)
 	o.wait.since = first
 	err := o.take(ctx, now.Add(wait))
 	if err == nil {
@@ -107,7 +107,7 @@ func (v *Volume) reserveFor(ctx context.Context, write Range, share *hostshare.C
 		return nil, ErrStandby
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
 		v.writeRefused(chargeOf(payload))
-		v.pacing.retried.add(write, cmp.Or(first, now))
+		v.pacing.retried.Add(write, cmp.Or(first, now))
 		if v.policy.Load().OnUnmet == Error {
 			return nil, fmt.Errorf("no room for a write in %s: %w", wait, ErrBudget)
 		}

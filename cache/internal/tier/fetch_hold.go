@@ -2,11 +2,10 @@ package tier
 
 import (
 	"cmp"
-	"maps"
 	"slices"
-	"time"
 
 	"github.com/isergate/isergate/cache/internal/home"
+	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -14,19 +13,13 @@ import (
 // The fetches of large reads are held in front of the queues until they fit into the depth, so small
 // misses pass them. Volumes take turns, and each sends its oldest fetch first.
 
-const (
-	// A volume remembers for retryAge since when up to maxInterrupted fetches had been waiting when their
-	// commands timed out. Otherwise some commands would lose their place at each retry, until the host gave up.
-	maxInterrupted = 1024
-	retryAge       = 5 * time.Minute
-	// maxOvertaking small misses may exceed the limits while large reads exhaust them.
-	maxOvertaking = 4
-)
+// maxOvertaking small misses may exceed the limits while large reads exhaust them.
+const maxOvertaking = 4
 
 // heldVolume is a volume's state among the held fetches. Fetcher.mu guards it.
 type heldVolume struct {
 	turn        uint64 // the number of its last fetch that was released
-	interrupted map[volumelog.Location]time.Time
+	interrupted work.Retries[volumelog.Location]
 }
 
 // isLarge reports whether a fetch belongs to a large read, or to the read-ahead of any reader.
@@ -49,11 +42,7 @@ func (f *Fetcher) scheduleLocked(t *Tier, g *fetch) {
 	case g.pri != demand:
 		f.enqueueLocked(t, g)
 	case g.isLarge():
-		g.holder = t
-		if since, found := t.held.interrupted[g.run.first]; found && time.Since(since) < retryAge {
-			g.queued = since
-		}
-		delete(t.held.interrupted, g.run.first)
+		g.holder, g.queued = t, cmp.Or(t.held.interrupted.Take(g.run.first), g.queued)
 		f.held = append(f.held, g)
 		if len(f.held) == 1 {
 			f.releaseLocked()
@@ -94,23 +83,6 @@ func (f *Fetcher) leaveDepthLocked(g *fetch) {
 	if g.released {
 		g.released = false
 		f.released -= g.weight()
-	}
-}
-
-// keepPlaceLocked notes the age of a large fetch that ends before it has started.
-func (g *fetch) keepPlaceLocked() {
-	if g.holder == nil {
-		return
-	}
-	v := &g.holder.held
-	if v.interrupted == nil {
-		v.interrupted = map[volumelog.Location]time.Time{}
-	}
-	if len(v.interrupted) >= maxInterrupted {
-		maps.DeleteFunc(v.interrupted, func(_ volumelog.Location, since time.Time) bool { return time.Since(since) >= retryAge })
-	}
-	if len(v.interrupted) < maxInterrupted {
-		v.interrupted[g.run.first] = g.queued
 	}
 }
 
