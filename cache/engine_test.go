@@ -32,7 +32,7 @@ func put(t *testing.T, v *Volume, off, n int64, fill byte) {
 }
 
 func tryPut(ctx context.Context, v *Volume, off, n int64, fill byte, fua bool) error {
-	l, err := v.Reserve(ctx, off, n)
+	l, err := v.reserveWrite(ctx, off, n, fua)
 	if err != nil {
 		return err
 	}

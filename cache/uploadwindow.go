@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// With ack=object, a write that is not uploaded within CommandWait ends with BUSY. Its record is still
-// uploaded, and the host's retry adds another. If a host's queue takes longer than that to cross the link,
+// A write that is due at level object ends with BUSY unless it is uploaded within CommandWait. Its record is
+// still uploaded, and the host's retry adds another. If a host's queue takes longer to cross the link,
 // no write would ever succeed. The window therefore admits only as many bytes as are uploaded in time.
 // The others wait before they take any room, so their retries cost nothing.
 
@@ -49,8 +49,8 @@ type windowPlace struct {
 
 // enterWindow waits until a write may go ahead. The other answers to an unmet level, and a
 // bucket that does not respond, leave nothing to pace.
-func (v *Volume) enterWindow(ctx context.Context, write Range) (windowPlace, error) {
-	if p := v.policy.Load(); p.Ack != Object || p.OnUnmet != Block || v.uploadsHaveStopped() {
+func (v *Volume) enterWindow(ctx context.Context, write Range, fua bool) (windowPlace, error) {
+	if v.Due(fua) != Object || v.policy.Load().OnUnmet != Block || v.uploadsHaveStopped() {
 		return windowPlace{}, nil
 	}
 	if !v.window.line.tryAcquire(write.Len) {
@@ -68,7 +68,7 @@ func (v *Volume) awaitWindow(ctx context.Context, write Range) error {
 	defer v.waits.of(Object).addSince(time.Now())
 	term, wait, o := v.offices.Load(), v.e.opt.CommandWait/2, v.newOp()
 	defer o.leave()
-	now, first := time.Now(), v.pacing.retried.take(write)
+	now, first := time.Now(), v.pacing.retried.Take(write)
 	o.wait.since = first
 	err := v.window.line.acquire(ctx, &o.wait, now.Add(wait), write.Len)
 	switch {
@@ -76,7 +76,7 @@ func (v *Volume) awaitWindow(ctx context.Context, write Range) error {
 		v.window.line.release(write.Len)
 		return ErrStandby
 	case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
-		v.pacing.retried.add(write, cmp.Or(first, now))
+		v.pacing.retried.Add(write, cmp.Or(first, now))
 		return fmt.Errorf("earlier writes have filled the link to the bucket for %s: %w", wait, ErrBusy)
 	}
 	return err

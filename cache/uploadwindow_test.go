@@ -12,14 +12,16 @@ import (
 	"github.com/isergate/isergate/internal/testtier"
 )
 
-// A host at ack=object repeats each write that ends with BUSY. Its queue takes up to 45 s to upload.
+// A host at ack=object, or with FUA at flush=object, repeats each write that ends with BUSY. Its queue
+// takes up to 45 s to upload.
 func TestDeepQueueAtObjectLevelKeepsItsThroughput(t *testing.T) {
 	testtier.SlowUnderRace(t)
 	const block, total = 128 << 10, 96 << 20
 	for _, c := range []struct {
 		mbit, depth int64
-	}{{12, 512}, {3, 128}, {400, 256}} {
-		t.Run(fmt.Sprintf("%d Mbit at depth %d", c.mbit, c.depth), func(t *testing.T) {
+		ack         Level
+	}{{12, 512, Object}, {3, 128, Local}, {400, 256, Object}} {
+		t.Run(fmt.Sprintf("%d Mbit at depth %d and ack=%v", c.mbit, c.depth, c.ack), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld()
 				o := w.options(t)
@@ -30,7 +32,7 @@ func TestDeepQueueAtObjectLevelKeepsItsThroughput(t *testing.T) {
 				succeed(t, err)
 				defer closeEngine(t, e)
 				link, cfg := &thinLink{Bucket: gateBucket{w.bucket, w}, rate: c.mbit * 1e6 / 8}, w.config("v", 1)
-				cfg.Bucket, cfg.SizeBytes, cfg.Policy = link, total, Policy{Ack: Object, Flush: Object, OnUnmet: Block}
+				cfg.Bucket, cfg.SizeBytes, cfg.Policy = link, total, Policy{Ack: c.ack, Flush: Object, OnUnmet: Block}
 				v := create(t, e, cfg)
 				time.Sleep(time.Second)
 
@@ -40,7 +42,7 @@ func TestDeepQueueAtObjectLevelKeepsItsThroughput(t *testing.T) {
 				for range c.depth {
 					writers.Go(func() {
 						for off := next.Add(block) - block; off < total && time.Since(began) < bound; {
-							switch err := tryPut(t.Context(), v, off, block, 1, false); {
+							switch err := tryPut(t.Context(), v, off, block, 1, c.ack < Object); {
 							case err == nil:
 								written.Add(block)
 								off = next.Add(block) - block

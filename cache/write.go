@@ -32,6 +32,16 @@ type Landing struct {
 // off and n are bytes, multiples of the block size. ErrRange, ErrBusy, ErrBudget, or why the
 // volume is not served.
 func (v *Volume) Reserve(ctx context.Context, off, n int64) (*Landing, error) {
+	return v.reserveWrite(ctx, off, n, false)
+}
+
+// ReserveFUA is Reserve for a write that will be committed with fua. At flush=object it also waits
+// until the link to the bucket can carry the write in time.
+func (v *Volume) ReserveFUA(ctx context.Context, off, n int64) (*Landing, error) {
+	return v.reserveWrite(ctx, off, n, true)
+}
+
+func (v *Volume) reserveWrite(ctx context.Context, off, n int64, fua bool) (*Landing, error) {
 	if err := v.serving(); err != nil {
 		return nil, err
 	}
@@ -41,7 +51,7 @@ func (v *Volume) Reserve(ctx context.Context, off, n int64) (*Landing, error) {
 	if max := v.e.MaxWriteBytes(); n > max {
 		return nil, fmt.Errorf("a write of %d bytes, at most %d go into one: %w", n, max, ErrRange)
 	}
-	place, err := v.enterWindow(ctx, Range{off, n})
+	place, err := v.enterWindow(ctx, Range{off, n}, fua)
 	if err != nil {
 		return nil, err
 	}

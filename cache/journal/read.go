@@ -10,9 +10,10 @@ import (
 
 var bounce = sync.Pool{New: func() any { return new([BlockSize]byte) }}
 
-// ReadAt reads len(into) bytes of the payload at loc, from its byte off on. Every 4 KiB block that is read from the disk
-// is verified; damage is a *CorruptError or ErrUnreadable. The range must lie within the blocks of one payload. It fails with ErrReleased if the
-// record was not retained and its segment is neither live nor pinned: the caller looks up again where the data is by now.
+// ReadAt reads len(into) bytes of the payload at loc, from its byte off on. The range must lie within
+// the blocks of one payload. Every 4 KiB block from the disk is verified, and damage is a *CorruptError
+// or ErrUnreadable. If the record was not retained, and its segment is neither live nor pinned, the
+// error is ErrReleased, and the caller must look up the data's location again.
 func (j *Journal) ReadAt(loc Location, off int64, into []byte) error {
 	s, err := j.acquire(loc, off, int64(len(into)))
 	if err == ErrReleased {

@@ -97,7 +97,7 @@ func compareAndWrite(ctx context.Context, c *call) Result {
 // each piece atomic like COMPARE AND WRITE.
 func orWrite(ctx context.Context, c *call) Result {
 	lba, blocks := lbaCount16(c.cdb)
-	return c.writePieces(ctx, lba, blocks, func(e Extent, landing Landing) (Result, error) {
+	return c.writePieces(ctx, lba, blocks, wantsFUA(c.cdb), func(e Extent, landing Landing) (Result, error) {
 		if err := c.unit.locks.acquire(ctx, &c.lock, e.LBA, e.LBA+e.Blocks, true); err != nil {
 			landing.Abort()
 			return Result{}, err

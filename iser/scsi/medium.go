@@ -124,3 +124,9 @@ type Borrowed interface {
 	// Release ends the loan; the buffers must not be touched after it.
 	Release()
 }
+
+// FUAMedium is a Medium that holds back writes for the flush level differently from others.
+type FUAMedium interface {
+	// ReserveFUA is Reserve for a write that will be committed with fua.
+	ReserveFUA(ctx context.Context, e Extent) (Landing, error)
+}

@@ -150,7 +150,7 @@ func (c *call) read(ctx context.Context, lba, blocks uint64, fua bool) Result {
 // the initiator's bytes land in it, commit. Of each piece nothing is written unless all
 // its bytes have arrived.
 func (c *call) write(ctx context.Context, lba, blocks uint64, fua bool) Result {
-	return c.writePieces(ctx, lba, blocks, func(e Extent, landing Landing) (Result, error) {
+	return c.writePieces(ctx, lba, blocks, fua, func(e Extent, landing Landing) (Result, error) {
 		// The range is held only while the write takes effect, never while an initiator
 		// sends: COMPARE AND WRITE does not wait for a slow peer.
 		if err := c.unit.locks.acquire(ctx, &c.lock, e.LBA, e.LBA+e.Blocks, false); err != nil {
@@ -172,7 +172,7 @@ func (c *call) write(ctx context.Context, lba, blocks uint64, fua bool) Result {
 // An initiator may announce fewer bytes than the CDB needs. Whole blocks are then written
 // and the rest of the range is left alone (FCP-4, 9.4.2, option a; iSCSI reports the
 // residual overflow); with a torn block nothing is written.
-func (c *call) writePieces(ctx context.Context, lba, blocks uint64, take func(Extent, Landing) (Result, error)) Result {
+func (c *call) writePieces(ctx context.Context, lba, blocks uint64, fua bool, take func(Extent, Landing) (Result, error)) Result {
 	if f, ok := c.checkTransfer(lba, blocks); !ok {
 		return c.fail(f)
 	}
@@ -188,7 +188,7 @@ func (c *call) writePieces(ctx context.Context, lba, blocks uint64, take func(Ex
 	for off := int64(0); off < sent; {
 		n := min(sent-off, MaxLanding)
 		e := Extent{LBA: lba + uint64(off/size), Blocks: uint64(n / size)}
-		landing, err := c.land(ctx, e, off)
+		landing, err := c.land(ctx, e, off, fua)
 		var res Result
 		if err == nil {
 			off += n
@@ -209,8 +209,8 @@ func (c *call) writePieces(ctx context.Context, lba, blocks uint64, take func(Ex
 }
 
 // land reserves e and receives its bytes, which begin at offset off of the data-out.
-func (c *call) land(ctx context.Context, e Extent, off int64) (Landing, error) {
-	landing, err := c.medium().Reserve(ctx, e)
+func (c *call) land(ctx context.Context, e Extent, off int64, fua bool) (Landing, error) {
+	landing, err := c.reserve(ctx, e, fua)
 	if err != nil {
 		return nil, err
 	}
@@ -219,6 +219,16 @@ func (c *call) land(ctx context.Context, e Extent, off int64) (Landing, error) {
 		return nil, err
 	}
 	return landing, nil
+}
+
+// reserve tells a medium that wants to know whether the write will wait for the flush level.
+func (c *call) reserve(ctx context.Context, e Extent, fua bool) (Landing, error) {
+	if fua || c.writeThrough() {
+		if m, ok := c.medium().(FUAMedium); ok {
+			return m.ReserveFUA(ctx, e)
+		}
+	}
+	return c.medium().Reserve(ctx, e)
 }
 
 // shortDataOut ends a command whose initiator announced another number of bytes than the

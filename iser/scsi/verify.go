@@ -155,7 +155,7 @@ func (c *call) writeVerify(ctx context.Context, lba, blocks uint64) Result {
 	if check > bytchkAll {
 		return c.fail(invalidCDB(1, 2))
 	}
-	return c.writePieces(ctx, lba, blocks, func(e Extent, landing Landing) (Result, error) {
+	return c.writePieces(ctx, lba, blocks, true, func(e Extent, landing Landing) (Result, error) {
 		// The landing's buffers are not ours after Commit, and a copy of them would cost
 		// as much again for each command in flight: what is read back is compared by
 		// digest.

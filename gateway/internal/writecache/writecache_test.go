@@ -2,6 +2,7 @@ package writecache
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"log/slog"
 	"testing"
@@ -40,9 +41,20 @@ func enabled() (*store, *catalog.Volume) {
 	return s, &s.state.Volumes[0]
 }
 
+// pacedMedium counts the writes that are announced as waiting for the flush level.
+type pacedMedium struct {
+	*scsitest.Medium
+	announced int
+}
+
+func (m *pacedMedium) ReserveFUA(ctx context.Context, e scsi.Extent) (scsi.Landing, error) {
+	m.announced++
+	return m.Reserve(ctx, e)
+}
+
 func TestWritesThroughUntilCachingPageIsRead(t *testing.T) {
 	s, entry := enabled()
-	m := scsitest.NewMedium(100, 512)
+	m := &pacedMedium{Medium: scsitest.NewMedium(100, 512)}
 	m.SetContract(scsi.Contract{Ack: scsi.LevelLocal, Flush: scsi.LevelObject})
 	u, err := scsi.NewLogicalUnit(scsi.Options{
 		Medium: m, Identity: scsi.Identity{UUID: entry.ID}, CacheTracker: New(s, entry), Logger: slog.New(slog.DiscardHandler),
@@ -89,6 +101,14 @@ func TestWritesThroughUntilCachingPageIsRead(t *testing.T) {
 		if _, after := m.Flushes(); after-before != step.wantFUA {
 			t.Errorf("after reading %s: %d writes at the flush level, want %d", step.name, after-before, step.wantFUA)
 		}
+		if m.announced > 0 != (step.wantFUA > 0) {
+			t.Errorf("after reading %s: %d writes were reserved for the flush level", step.name, m.announced)
+		}
+		m.announced = 0
+	}
+	run([]byte{0x2A, 0x08, 8: 1, 0}, block)
+	if m.announced != 1 {
+		t.Error("a write with FUA was reserved like any other")
 	}
 }
 
