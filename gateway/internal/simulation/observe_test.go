@@ -101,6 +101,9 @@ func (s *simulation) observe(site *modelSite) {
 		if c == nil {
 			c = s.adopt(site, listed)
 		}
+		if listed.State == "importing" && c != c.copies[0] && c.copies[0].listed.UnfinishedImport != nil {
+			c.leaving = true // a restore of half an image is as unusable as the original
+		}
 		c.replicated = c.replicated || len(Those(listed.Replicas, func(r api.Replica) bool { return r.InSync })) > 1
 		if c.listed = listed; c.bucket != s.bucketAt(listed.Bucket) {
 			if moved := c.bucket != nil; moved && c.hasIntruder(s.bucketAt(listed.Bucket)) {

@@ -325,6 +325,10 @@ func (t simTurn) jobsWork() error {
 		return fmt.Errorf("the list of jobs is incomplete: %s", Briefly(all))
 	}
 	for _, j := range all.Items {
+		isDamaged := func(v *modelVolume) bool { return v.id == j.VolumeUUID && v.restsOnDamage(t.bucketAt(j.Bucket)) }
+		if j.Name == "standby-catch-up" && slices.ContainsFunc(t.volumes, isDamaged) { // at the site that it follows
+			continue
+		}
 		if since := cmp.Or(j.RunningSince, j.NextRun); j.Error != "" || !since.IsZero() && time.Since(since) > time.Minute {
 			err = errors.Join(err, fmt.Errorf("%+v", j))
 		}
