@@ -20,6 +20,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
 
 // smallBytes is the largest transfer of a session's queue for small transfers.
@@ -43,6 +44,10 @@ const (
 	ToHost Direction = iota
 	FromHost
 )
+
+// Waits is a context key. Its value, if any, is an *atomic.Int32 that counts the context's calls of Take
+// while they wait.
+type Waits struct{}
 
 // SessionOf returns the value of d in ctx, or nil.
 func SessionOf(ctx context.Context, d Direction) *Session {
@@ -144,6 +149,10 @@ func (c *Claim) Take(ctx context.Context) error {
 	q.host.waiting++
 	p.mu.Unlock()
 
+	if waits, ok := ctx.Value(Waits{}).(*atomic.Int32); ok {
+		waits.Add(1)
+		defer waits.Add(-1)
+	}
 	var err error
 	select {
 	case <-w.granted:

@@ -74,6 +74,31 @@ type LoginObserver interface {
 	LoginEnded(initiator, target, address string, status pdu.LoginStatus)
 }
 
+// Refusal describes a login that was refused. The names are unauthenticated, and like Reason they may
+// hold any text. They are empty if the connection was refused before it sent them.
+type Refusal struct {
+	Initiator, Target, Address string
+	Status                     pdu.LoginStatus
+	Reason                     string
+}
+
+// RefusalObserver is implemented by a Backend that wants to know why logins are refused.
+type RefusalObserver interface {
+	// LoginRefused is not called for a redirection, and must not block.
+	LoginRefused(Refusal)
+}
+
+// ErrUnresponsive ends a session whose initiator has stopped answering or taking data.
+var ErrUnresponsive = errors.New("iscsi: initiator is unresponsive")
+
+// SessionObserver is implemented by a Backend that wants to know why sessions end.
+type SessionObserver interface {
+	// SessionEnded is not called for discovery sessions, and must not block. cause is nil after a
+	// logout, and ErrClosed if the server chose to end the session. Otherwise it is ErrUnresponsive, or
+	// the transport's error.
+	SessionEnded(nexus scsi.Nexus, cause error)
+}
+
 // ReinstatementObserver is implemented by a Backend that wants to know when a login replaces a session.
 type ReinstatementObserver interface {
 	// SessionReinstated is given the initiator's IP addresses in the old and the new session. It is

@@ -80,6 +80,7 @@ func (c *conn) hurryUp() {
 	if stuck {
 		c.srv.logs.end.log(c.log, slog.LevelWarn, "unresponsive initiator is blocking command completion: connection closed", "timeout", wait)
 		c.srv.metrics.deadPeers.Inc()
+		c.timedOut.Store(true)
 		c.close(false)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/isergate/isergate/internal/latency"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/scsi"
 	"github.com/isergate/isergate/objectstore/backoff"
@@ -53,19 +54,20 @@ type Server struct {
 
 	mu sync.Mutex
 	// The fields below are guarded by mu.
-	portals   []*Portal
-	others    []Portal // of other nodes
-	listeners map[Listener]struct{}
-	sessions  map[sessionKey]*session
-	tsihs     map[uint16]*session
-	lastTSIH  uint16
-	staged    int64 // bytes reserved of StagingBytes
-	offered   int64 // bytes of StagingBytes that logins in progress may still reserve
-	discovery int   // discovery sessions
-	conns     map[*conn]struct{}
-	logins    map[*conn]string // connections that have not logged in, by address
-	perAddr   map[string]int
-	stopping  bool
+	portals      []*Portal
+	others       []Portal // of other nodes
+	listeners    map[Listener]struct{}
+	sessions     map[sessionKey]*session
+	tsihs        map[uint16]*session
+	endedTimings []latency.Series // see TakeTimings
+	lastTSIH     uint16
+	staged       int64 // bytes reserved of StagingBytes
+	offered      int64 // bytes of StagingBytes that logins in progress may still reserve
+	discovery    int   // discovery sessions
+	conns        map[*conn]struct{}
+	logins       map[*conn]string // connections that have not logged in, by address
+	perAddr      map[string]int
+	stopping     bool
 }
 
 // NewServer returns a Server. It names every fault of the options.
@@ -174,12 +176,19 @@ func (s *Server) accept(dm Datamover, p *Portal) {
 		if limit != "shutdown" {
 			s.logs.limit.log(c.log, slog.LevelWarn, "connection refused: too many logins in progress",
 				"limit", s.opt.MaxLogins, "limit_per_address", s.opt.MaxLoginsPerAddress)
+			s.noteRefusal(Refusal{Address: remote, Status: pdu.LoginOutOfResources, Reason: "too many logins in progress"})
 		}
 		dm.Close(false)
 		return
 	}
 	s.metrics.connections.Inc()
 	s.workers.run(job{conn: c})
+}
+
+func (s *Server) noteRefusal(r Refusal) {
+	if o, ok := s.opt.Backend.(RefusalObserver); ok {
+		o.LoginRefused(r)
+	}
 }
 
 // loggedIn takes a connection out of the count of those that have not logged in.
@@ -267,7 +276,7 @@ func (s *Server) attach(ctx context.Context, c *conn, m *loginMachine) (pdu.Logi
 		srv: s, key: m.key(), params: m.n.p, units: m.access.Units, chapUser: m.chapUser, proved: m.proved(), traits: c.dm.Traits(),
 		nexus:   scsi.Nexus{InitiatorName: m.initiator, ISID: m.first.ISID, TargetName: m.target, PortalGroup: m.cfg.group},
 		started: time.Now(), conns: map[uint16]*conn{c.cid: c}, tasks: make(map[pdu.TaskTag]*Task),
-		dying: make(chan struct{}), done: make(chan struct{}), running: 1,
+		dying: make(chan struct{}), done: make(chan struct{}), running: 1, cause: ErrClosed,
 	}
 	if ses.params.RDMAExtensions {
 		ses.traits.Transport = transportISER
@@ -466,8 +475,12 @@ func (s *Server) join(ctx context.Context, c *conn, ses *session) (pdu.LoginStat
 // remove takes a session out of the tables.
 func (s *Server) remove(ses *session) {
 	s.metrics.sessions.WithLabelValues(ses.key.target, ses.traits.Transport).Dec()
+	timings := ses.takeTimings(nil)
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if len(s.endedTimings) < maxEndedSeries {
+		s.endedTimings = append(s.endedTimings, timings...)
+	}
 	s.staged -= ses.staging
 	s.assertStagingLocked()
 	if ses.key.discovery {
@@ -723,6 +736,7 @@ type ConnectionInfo struct {
 	CID           uint16
 	Local, Remote string
 	Received      uint64 // PDUs
+	Unresponsive  bool   // a ping has been unanswered for several seconds
 }
 
 // Sessions lists the sessions, in no order.
@@ -739,7 +753,7 @@ func (s *Server) Sessions() []SessionInfo {
 		info.Running = len(ses.tasks)
 		for cid, c := range ses.conns {
 			info.Connections = append(info.Connections, ConnectionInfo{CID: cid, Local: addrString(c.dm.LocalAddr()),
-				Remote: addrString(c.dm.RemoteAddr()), Received: c.dm.Received()})
+				Remote: addrString(c.dm.RemoteAddr()), Received: c.dm.Received(), Unresponsive: c.unresponsive()})
 		}
 		ses.mu.Unlock()
 		out = append(out, info)

@@ -56,6 +56,8 @@ type session struct {
 	proved      *CHAP // what every connection so far has authenticated with; nil if they differ
 	established bool
 	crowding    crowding
+	timings     timings
+	cause       error         // see SessionObserver
 	ended       bool          // takes no more connections and commands
 	orphan      *time.Timer   // ends it, when it has no connection
 	retained    time.Time     // since when it has none, within Time2Retain; else zero
@@ -177,7 +179,7 @@ func (s *session) deliver(a arrival, receiver bool) {
 	s.running++
 	s.executing++
 	alone := s.executing == 1
-	t.refused = !s.admitLocked(t)
+	t.refused, t.timing = !s.admitLocked(t), s.timingLocked(t)
 	s.mu.Unlock()
 	s.commands.Add(1)
 	switch {
@@ -264,7 +266,12 @@ func (s *session) complete(t *Task, res *scsi.Result) {
 		t.loan.Release()
 		t.loan = nil
 	}
+	if !respond {
+		res = nil
+	}
+	now := s.clock()
 	s.mu.Lock()
+	t.countEndLocked(res, now)
 	if s.tasks[t.ITT] == t {
 		delete(s.tasks, t.ITT)
 	}
@@ -367,6 +374,15 @@ func (s *session) lose(c *conn) {
 	}
 }
 
+// noteCause records why the session is about to end, unless it has ended.
+func (s *session) noteCause(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.ended {
+		s.cause = err
+	}
+}
+
 // end terminates the session: it aborts its tasks, closes its connections, and reports the loss of the nexus when
 // all of it has stopped. It does not wait; done tells.
 func (s *session) end(why scsi.LossReason, graceful bool) {
@@ -396,8 +412,11 @@ func (s *session) end(why scsi.LossReason, graceful bool) {
 	} else {
 		s.quiet = quiet
 	}
-	established := s.established
+	established, cause := s.established, s.cause
 	s.mu.Unlock()
+	if o, ok := s.srv.opt.Backend.(SessionObserver); ok && !s.key.discovery {
+		o.SessionEnded(s.nexus, cause)
+	}
 	for _, c := range conns {
 		c.close(graceful)
 	}

@@ -246,6 +246,7 @@ func (c *conn) logout(p *PDU) {
 		c.reject(p, pdu.RejectInvalidField)
 	case r.Reason == pdu.CloseSession || s.key.discovery:
 		c.loggedOut.Store(true)
+		s.noteCause(nil)
 		s.srv.workers.start(func() {
 			s.quiesce(nil)
 			s.loseNexusEarly()

@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/internal/loglimit"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/tcp"
 )
 
@@ -73,6 +74,8 @@ type Options struct {
 	AddressPending bool
 	// Observer, if set, is told when a binding gets an error, and when that clears.
 	Observer interface{ BindingChanged(Binding) }
+	// Refusals, if set, is told of the connections that are turned away before their login.
+	Refusals iscsi.RefusalObserver
 	// ISER serves iSER. It is needed unless Transport is TransportTCP.
 	ISER *ISER
 
@@ -275,6 +278,7 @@ func (l *Listener) run() {
 			if l.ctx.Err() == nil {
 				l.log(nc, slog.LevelWarn, "connection refused: too many logins in progress",
 					"limit", l.opt.MaxPending, "limit_per_address", l.opt.MaxPendingPerAddress)
+				l.refuse(nc, pdu.LoginOutOfResources, "too many logins in progress")
 			}
 			l.opt.Metrics.first.WithLabelValues(firstRefused).Inc()
 			nc.Close()
@@ -367,6 +371,7 @@ func (l *Listener) message(ctx context.Context, nc net.Conn, read []byte) *iser.
 	if refusal != "" {
 		l.log(nc, slog.LevelWarn, refusal)
 		l.result(byMessage, notServed)
+		l.refuse(nc, pdu.LoginUnsupportedType, refusal)
 		nc.Close()
 		return nil
 	}
@@ -386,11 +391,21 @@ func (l *Listener) establish(ctx context.Context, target *iser.Target, r *watche
 	if err != nil {
 		l.log(r, slog.LevelInfo, "iSER connection setup failed", "err", err)
 		l.result(byMessage, outcome(err))
+		if errors.Is(err, iscsi.ErrResources) {
+			l.refuse(r, pdu.LoginOutOfResources, err.Error())
+		}
 		return nil
 	}
 	l.result(byMessage, established)
 	l.opt.Metrics.watch(r)
 	return c
+}
+
+// refuse reports a connection that is turned away before its login.
+func (l *Listener) refuse(nc peer, status pdu.LoginStatus, reason string) {
+	if l.opt.Refusals != nil {
+		l.opt.Refusals.LoginRefused(iscsi.Refusal{Address: nc.RemoteAddr().String(), Status: status, Reason: reason})
+	}
 }
 
 // log writes a line about a connection, unless there were too many; the next one says how many.

@@ -39,6 +39,12 @@ func (u *LogicalUnit) SetLimits(limits Limits) {
 // Limited reports whether the unit has limits.
 func (u *LogicalUnit) Limited() bool { return u.limiter.Load() != nil }
 
+// Throttling reports whether the limits are keeping a command waiting now.
+func (u *LogicalUnit) Throttling() bool {
+	l := u.limiter.Load()
+	return l != nil && len(l.head) > 0
+}
+
 // Throttled returns for how long the limits have kept at least one command waiting.
 func (u *LogicalUnit) Throttled() time.Duration { return time.Duration(u.throttled.Load()) }
 
