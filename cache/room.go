@@ -85,7 +85,7 @@ func (v *Volume) reserveFor(ctx context.Context, write Range, share *hostshare.C
 	if share != nil {
 		share.Release()
 	}
-	defer v.waits.backpressure.addSince(time.Now())
+	defer v.waits.backpressure.end(v.waits.backpressure.begin())
 	wait := v.e.opt.CommandWait
 	if p.OnUnmet == Error {
 		wait = v.e.opt.UnmetAfter

@@ -65,7 +65,7 @@ func (v *Volume) enterWindow(ctx context.Context, write Range, fua bool) (window
 func (v *Volume) uploadsHaveStopped() bool { return v.destage.Failing() || v.destage.Stalled() }
 
 func (v *Volume) awaitWindow(ctx context.Context, write Range) error {
-	defer v.waits.of(Object).addSince(time.Now())
+	defer v.waits.bucket.end(v.waits.bucket.begin())
 	term, wait, o := v.offices.Load(), v.e.opt.CommandWait/2, v.newOp()
 	defer o.leave()
 	now, first := time.Now(), v.pacing.retried.Take(write)

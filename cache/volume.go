@@ -433,7 +433,8 @@ func (v *Volume) reachMark(ctx context.Context, m *mark, level Level, lsn LSN) e
 		v.destage.Urge(uint64(lsn))
 	}
 	v.hurry(lsn)
-	defer v.waits.of(level).addSince(time.Now())
+	waits := v.waits.of(level)
+	defer waits.end(waits.begin())
 	err := v.awaitLevel(ctx, m, level, v.e.opt.UnmetAfter, lsn)
 	if err != context.DeadlineExceeded || ctx.Err() != nil {
 		return err

@@ -17,7 +17,8 @@ type Watch struct {
 
 	inner  context.Context
 	cancel context.CancelCauseFunc
-	outer  *Watch // of the parent; may be nil
+	outer  *Watch    // of the parent; may be nil
+	shared *Activity // if set, the Watch only passes progress on to it and to outer
 	limit  time.Duration
 	began  time.Time
 
@@ -51,6 +52,10 @@ func WatchOf(ctx context.Context) *Watch {
 // Advance reports that data has moved. w may be nil.
 func (w *Watch) Advance() {
 	for ; w != nil; w = w.outer {
+		if w.shared != nil {
+			w.shared.Note()
+			continue
+		}
 		now := int64(time.Since(w.began))
 		w.first.CompareAndSwap(0, now)
 		w.last.Store(now)
@@ -103,3 +108,19 @@ func (w *Watch) Value(key any) any {
 
 // AfterFunc spares each derived context a goroutine. Package context calls it.
 func (w *Watch) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(w.inner, f) }
+
+// Activity tells when any of several transfers has last moved data. Safe for concurrent use.
+type Activity struct{ last atomic.Int64 } // Unix nanoseconds
+
+// On returns a context whose calls of Advance count for a.
+func (a *Activity) On(ctx context.Context) context.Context {
+	return context.WithValue(ctx, watchKey{}, &Watch{outer: WatchOf(ctx), shared: a})
+}
+
+// Note reports that data has moved.
+func (a *Activity) Note() { a.last.Store(time.Now().UnixNano()) }
+
+// Within reports whether data has moved in the last d.
+func (a *Activity) Within(d time.Duration) bool {
+	return time.Since(time.Unix(0, a.last.Load())).Abs() <= d
+}

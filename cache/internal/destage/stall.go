@@ -51,3 +51,9 @@ func (d *Destager) CheckStall(now time.Time) {
 		d.env.Event("info", "destage_works", fmt.Sprintf("destage resumed after %s", lasted))
 	}
 }
+
+// Advancing reports whether uploads to the volume's bucket have moved data in the last while, or wait
+// for the upload limit. The volumes take turns, so each one's wait will then end.
+func (d *Destager) Advancing(while time.Duration) bool {
+	return !d.Failing() && (d.home.Uploading.Within(while) || d.env.Pacer.Busy())
+}

@@ -164,9 +164,10 @@ func (d *Destager) put(ctx context.Context, f *flight, turn bool) error {
 		ctx = meter.WithJob(ctx, meter.Collect)
 	}
 	sent := time.Now()
-	if err := d.home.Writer().Put(objectstore.WithChecksum(ctx, b.CRC32C()), f.seq, body); err != nil {
+	if err := d.home.Writer().Put(objectstore.WithChecksum(d.home.Uploading.On(ctx), b.CRC32C()), f.seq, body); err != nil {
 		return err
 	}
+	d.home.Uploading.Note()
 	d.measurePut(f.recs, int64(len(body)), time.Since(sent))
 	f.object = object
 	d.home.Uploaded(object, body)

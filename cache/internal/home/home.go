@@ -18,6 +18,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/meter"
+	"github.com/isergate/isergate/internal/transfer"
 	"github.com/isergate/isergate/objectstore"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -39,7 +40,8 @@ type Options struct {
 // Link is what the volumes of one bucket share.
 type Link struct {
 	Gate        *work.Gate
-	Requests    atomic.Int64 // that have ended, of all volumes
+	Requests    atomic.Int64      // that have ended, of all volumes
+	Uploading   transfer.Activity // of the volumes' writes
 	checkpoints work.Turnstile
 	fills       work.Turnstile
 }

@@ -164,3 +164,20 @@ func (f *Fetcher) payForHedge() bool {
 	f.timing.credit -= hedgeCost
 	return true
 }
+
+// hungAfter is the silence after which a GET counts as hung, even if others are receiving data.
+const hungAfter = 10 * time.Second
+
+// Advancing reports whether downloads from the volume's bucket have moved data in the last while, and
+// none of the volume's own has hung. The volumes take turns, so each one's wait will then end.
+func (t *Tier) Advancing(while time.Duration) bool {
+	f := t.fetcher
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, g := range f.byFrame {
+		if g.t == t && g.pri == demand && g.state == fetchRunning && g.watch.Silence() >= hungAfter {
+			return false
+		}
+	}
+	return f.activity.Within(while)
+}
