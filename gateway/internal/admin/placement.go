@@ -111,11 +111,28 @@ func (a *Service) maintain(ctx context.Context, name string, until time.Time, ev
 	}
 	ctx, cancel := context.WithTimeout(ctx, base.DecideWithin)
 	defer cancel()
-	if err := a.opt.Member.Raft.Maintain(ctx, node, until); err != nil {
+	if err := a.opt.Member.Raft.Maintain(ctx, node, until); errors.Is(err, meta.ErrRefused) && !until.IsZero() {
+		return member.Explain(a.nameMaintained(err, node))
+	} else if err != nil {
 		return member.Explain(err)
 	}
 	a.opt.Events.Emit("info", event, uuid.Nil, fmt.Sprintf("node %s %s", a.opt.NodeName(node), text))
 	return nil
+}
+
+// nameMaintained adds to a refusal the other nodes that are in maintenance.
+func (a *Service) nameMaintained(err error, except uuid.UUID) error {
+	var names []string
+	for _, n := range a.opt.Member.Raft.State().Nodes {
+		if n.ID != except && n.State != meta.Gone && n.InMaintenance() {
+			names = append(names, a.opt.NodeName(n.ID))
+		}
+	}
+	if len(names) == 0 {
+		return err
+	}
+	slices.Sort(names)
+	return fmt.Errorf(`%w; "isergate cluster resume" ends the maintenance of %s`, err, units.Names("node", names))
 }
 
 func describeSurvival(s *cluster.Survival, nodeName func(uuid.UUID) string) *api.ClusterSurvival {
