@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/gateway/doctor"
 	"github.com/isergate/isergate/gateway/internal/disks"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/units"
@@ -30,6 +31,14 @@ func (n *Node) warnOfDirectories() {
 			n.events.Emit("warning", "disk_not_mounted", uuid.Nil, text)
 		default:
 			n.log.Info("note on the node's directories", "note", text)
+		}
+	}
+	if n.machine.SharesProcess {
+		return
+	}
+	for _, f := range doctor.CheckSpace(&n.cfg) {
+		if f.Result == doctor.Warning { // disk_low reports a disk that is full already
+			n.events.Emit("warning", "cache_exceeds_disk", uuid.Nil, "the cache may outgrow "+f.Detail+": "+f.Remedy)
 		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/admin"
 	"github.com/isergate/isergate/gateway/internal/host"
 	"github.com/isergate/isergate/gateway/internal/standby"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -44,6 +45,8 @@ func (n *Node) schedule(log Output) {
 	n.buckets.Schedule(n.term, n.monitor.Coordinator)
 	n.monitor.Schedule(n.term, n.parts.Report.BuildOverview)
 	n.parts.Report.Schedule(n.term)
+	n.parts.Report.ScheduleLogins(n.term)
+	n.timings.Schedule(n.term, timing.Sources{Commands: n.front.TakeTimings, Volumes: n.volumes.Load().ObserveOwned, Fleet: n.fleet})
 	n.attached.Schedule(n.term)
 	n.front.Schedule(n.term)
 	n.parts.Snapshots.Scheduler.Schedule(n.term)

@@ -59,3 +59,14 @@ func (n *Node) assess(v *api.Volume) {
 	}
 	v.Survives = health.Survival(v, spare, n.buckets.Local(v.Bucket))
 }
+
+// volumeNames leaves out the trash, which has no metrics.
+func (n *Node) volumeNames() map[uuid.UUID]string {
+	names := map[uuid.UUID]string{}
+	for _, v := range n.volumes.Load().All() {
+		if entry := v.Entry(); !entry.Trashed() {
+			names[v.ID] = entry.Name
+		}
+	}
+	return names
+}

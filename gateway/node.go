@@ -39,6 +39,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/scrape"
 	"github.com/isergate/isergate/gateway/internal/seam"
 	"github.com/isergate/isergate/gateway/internal/sitesettings"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
@@ -108,6 +109,7 @@ type Node struct {
 	events   *events.Log
 	ledger   *health.Ledger
 	monitor  *health.Monitor
+	timings  *timing.Relay
 	audit    *audit.Log
 	registry *scrape.Registry
 	front    *frontend.Frontend
@@ -287,10 +289,11 @@ func (n *Node) wire(m mode) (err error) {
 	}); err != nil {
 		return err
 	}
+	n.timings = &timing.Relay{Board: timing.NewBoard(), Metrics: timing.NewMetrics(n.registry, !n.cfg.Metrics.NoVolumeHistograms, n.volumeNames)}
 	routes := &repoint.Routes{State: n.catalog.State, Open: n.buckets.Open}
 	volumes := volume.NewSet(volume.Options{
 		Catalog: n.catalog, Ownership: m.ownership, Engine: n.engine, Buckets: n.buckets, Routes: routes, Mirrors: n.mirrors.Describe,
-		FollowLevel: n.followLevel, FollowSettings: n.followSettings, Keys: &n.keys, Ledger: n.ledger, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
+		FollowLevel: n.followLevel, FollowSettings: n.followSettings, Keys: &n.keys, Ledger: n.ledger, Timings: n.timings.Board, Assess: n.assess, NoVolumeHistograms: n.cfg.Metrics.NoVolumeHistograms,
 		NodeName: func(id string) string { return n.monitor.Name(id) }, ReadCacheBytes: int64(n.cfg.Cache.ReadCache),
 		DataInMemory: n.dirs.DataInMemory, JournalInMemory: n.dirs.JournalInMemory, DeletionDelay: n.deletionDelay, Clock: n.clock,
 		DataDir: n.cfg.DataDir, Witness: n.cfg.Cluster.Witness, Publish: n.front.Publish, Events: n.events, Registerer: n.registry, Logger: n.log, Jobs: n.jobs,
@@ -302,7 +305,7 @@ func (n *Node) wire(m mode) (err error) {
 		Event: n.events.Emit, Go: volumes.Go, Hold: n.mirrors.Hold,
 	}
 	n.service, n.parts = admin.New(admin.Options{
-		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Jobs: n.jobs, Logger: n.log, Clock: n.clock},
+		Node:    &base.Node{Config: &n.cfg, Catalog: n.catalog, Fleet: n.fleet, Volumes: volumes, Buckets: n.buckets, Events: n.events, Health: n.monitor, Timings: n.timings, Jobs: n.jobs, Logger: n.log, Clock: n.clock},
 		Destage: n.destage, Prices: n.prices, Current: n.current, Settings: n.settings.View, Version: n.version, Started: n.started,
 		Ownership: m.ownership, Engine: n.engine, Repoint: n.repoint, Mirrors: n.mirrors, Frontend: n.front,
 		Member: n.member, Cluster: n.memberOptions(), Again: n.again, Audit: n.audit,

@@ -18,6 +18,21 @@ groups:
           summary: Objects are missing or corrupt in the bucket of {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
+      - alert: IsergateVolumeStalled
+        expr: max by (job, code) (isergate_problems{code="volume_stalled"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Hosts have been waiting for volumes of {{ $labels.job }} for 20 seconds
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
+      - alert: IsergateHostCutOff
+        expr: max by (job, code) (isergate_problems{code="host_cut_off"}) > 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: A failure has cut hosts off from their disks in {{ $labels.job }}
+          runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
+
       - alert: IsergateContractUnmet
         expr: max by (job, code) (isergate_problems{code="contract_unmet"}) > 0
         for: 1m

@@ -80,6 +80,8 @@ const (
 	ProblemPathMissing         ProblemCode = "path_missing"
 	ProblemWrongTransport      ProblemCode = "wrong_transport"
 	ProblemHostDisconnected    ProblemCode = "host_disconnected"
+	ProblemHostCutOff          ProblemCode = "host_cut_off"
+	ProblemVolumeStalled       ProblemCode = "volume_stalled"
 	ProblemLocalBucket         ProblemCode = "local_bucket"
 	ProblemWeakPolicy          ProblemCode = "weak_policy"
 	ProblemUpgradePending      ProblemCode = "upgrade_pending"
@@ -212,6 +214,9 @@ type RefusedLogin struct {
 	Count     int       `json:"count"`
 	Last      time.Time `json:"last"`
 	Node      string    `json:"node"`
+	// Detail explains Reason, and may quote the initiator. A connection that was refused before its
+	// login has no Target and no Initiator.
+	Detail string `json:"detail,omitempty"`
 }
 
 // The values of RefusedLogin.Reason.
@@ -219,6 +224,9 @@ const (
 	RefusedNoACL          = "no_acl"
 	RefusedAuthentication = "authentication_failed"
 	RefusedNoTarget       = "no_such_target"
+	RefusedNoResources    = "out_of_resources"
+	RefusedUnavailable    = "unavailable" // the node is starting, stopping or without quorum
+	RefusedProtocol       = "protocol_error"
 )
 
 func problemPath(id, verb string) string { return "/v1/problems/" + url.PathEscape(id) + "/" + verb }

@@ -21,7 +21,7 @@ func table() []endpoint {
 		route("POST /v1/drain", "drain", RoleOperator, "Upload this node's dirty data", do(Service.Drain)),
 
 		route("GET /v1/problems", "listProblems", RoleViewer, "List the problems of the cluster", plain(HealthService.Health)),
-		route("POST /v1/problems/{problem}/acknowledge", "acknowledgeProblem", RoleOperator, "Acknowledge lost writes, or resume suspended purges", doNamedBody(HealthService.AcknowledgeProblem), propagate),
+		route("POST /v1/problems/{problem}/acknowledge", "acknowledgeProblem", RoleOperator, "Acknowledge lost writes or a host that is cut off, or resume suspended purges", doNamedBody(HealthService.AcknowledgeProblem), propagate),
 		route("POST /v1/problems/{problem}/dismiss", "dismissProblem", RoleOperator, "Dismiss a notice", doNamed(HealthService.DismissProblem), propagate),
 		route("DELETE /v1/problems/{problem}/dismiss", "restoreProblem", RoleOperator, "Show a dismissed notice again", doNamed(HealthService.RestoreProblem), propagate),
 		route("GET /v1/silences", "listSilences", RoleViewer, "List the silences in force", plain(SilenceService.Silences)),
@@ -38,6 +38,8 @@ func table() []endpoint {
 		route("GET /v1/report", "getReport", RoleViewer, "Get this node's part of the overview", plain(OverviewService.Report), betweenNodes),
 		route("GET /v1/refresh", "refresh", RoleViewer, "Wait until this node has applied all committed changes", do(Refresher.Refresh), betweenNodes),
 		route("GET /v1/charts?volume&seconds&end", "getCharts", RoleViewer, "Get load, latency and space for the seconds (default a day, at most 30 days) before the Unix time end (default now)", bind(getCharts), strictQuery),
+		route("GET /v1/charts/recent?volume", "getRecentCharts", RoleViewer, "Get the load and latency that hosts have seen in the last five minutes", bind(getRecentCharts), strictQuery),
+		route("GET /v1/timings?after", "getTimings", RoleViewer, "Get the times of the commands that have arrived at this node", bind(getTimings), betweenNodes),
 		route("GET /v1/charts/files", "listChartFiles", RoleViewer, "List this node's chart files", plain(ChartService.ChartFiles), betweenNodes),
 		route("GET /v1/charts/files/{file}?offset", "getChartFile", RoleViewer, "Get a part of a chart file", bind(getChartFile), betweenNodes),
 		route("GET /v1/cost", "getCost", RoleViewer, "Estimate the monthly cost of the buckets", plain(CostService.Cost)),

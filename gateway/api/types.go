@@ -551,6 +551,8 @@ type Session struct {
 	GuestLUNs []uint16 `json:"guest_luns,omitempty"`
 
 	Load HostLoad `json:"load,omitzero"`
+	// Unresponsive means that the initiator has sent nothing for over 10 seconds, and has not answered a ping.
+	Unresponsive bool `json:"unresponsive,omitempty"`
 }
 
 // BucketVolume is what a bucket alone tells of a volume.

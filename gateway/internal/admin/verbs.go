@@ -97,6 +97,7 @@ type (
 		api.JobService
 		api.MeterService
 		api.OverviewService
+		api.TimingService
 		Status(ctx context.Context) (api.Status, error)
 		Sessions(context.Context) ([]api.Session, error)
 		Events(ctx context.Context, volume string) ([]api.Event, error)

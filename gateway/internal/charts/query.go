@@ -71,6 +71,10 @@ func (x index) start() int64 {
 	return first[fine]
 }
 
+// Complete says that the store has all nodes' frames up to a time. Queries end there, because a later
+// step would lack the load of some nodes.
+func (s *Store) Complete(until time.Time) { s.complete.Store(until.Unix()) }
+
 // Query describes a volume, or the Site, between two Unix times. It leaves out the events.
 // Slow periods name their slowest volume, if it is among names.
 func (s *Store) Query(volume uuid.UUID, from, to int64, names map[uuid.UUID]string) api.Charts {
@@ -81,7 +85,7 @@ func (s *Store) Query(volume uuid.UUID, from, to int64, names map[uuid.UUID]stri
 		source = fine
 	}
 	step := source * max(1, (to-from+source*maxPoints-1)/(source*maxPoints))
-	from, to = from-from%step, min((to+step-1)/step*step, now-now%fine)
+	from, to = from-from%step, min((to+step-1)/step*step, now-now%fine, cmp.Or(s.complete.Load(), now))
 	out := api.Charts{StepSeconds: step, Points: []api.ChartPoint{}, SlowPeriods: []api.SlowPeriod{}}
 	if err != nil {
 		out.Error = err.Error()

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/uuid"
@@ -90,10 +91,11 @@ func (x index) summed() map[nodeStep]bool {
 // Store is a node's copy of the charts of its site. One goroutine calls Load, Flush and CopyFrom.
 // The other methods may be called concurrently.
 type Store struct {
-	dir    string
-	node   uuid.UUID
-	run    int64
-	tidied int64 // the half hour of the last expiry and summing
+	complete atomic.Int64 // in Unix seconds; 0 until Complete is called
+	dir      string
+	node     uuid.UUID
+	run      int64
+	tidied   int64 // the half hour of the last expiry and summing
 
 	mu    sync.Mutex // guards changes of what follows; never held across I/O
 	files index

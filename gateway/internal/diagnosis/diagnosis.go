@@ -1,5 +1,5 @@
-// Package diagnosis explains a volume's recent latency in one line. It does no I/O, and reads only
-// counters that the metrics keep anyway.
+// Package diagnosis explains a volume's recent latency in one line. It does no I/O. The times
+// are those that hosts have seen, and the engine's counters say what they were spent on.
 package diagnosis
 
 import (
@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -37,6 +38,7 @@ type Input struct {
 	// OnlyDataTimed means that Counters has the times of successful reads and writes only.
 	OnlyDataTimed bool
 
+	Hosts      timing.Recent // the same window, as hosts have seen it
 	Volume     *api.Volume
 	Policy     cache.Policy // in effect
 	NodeName   func(id string) string
@@ -51,17 +53,19 @@ type finding struct{ cause, reason, remedy string }
 // Diagnose names the main cause of the latency of the kind of command that loses the most time.
 func Diagnose(in Input) api.Diagnosis {
 	c, out := &in.Counters, api.Diagnosis{WindowSeconds: windowSeconds}
-	commands := c.commands()
-	if commands == 0 {
-		out.Cause, out.Text = api.CauseIdle, fmt.Sprintf("Idle: no I/O in the last %d seconds.", windowSeconds)
-		if !in.Volume.ContractMet { // a command counts only when it ends
-			out.Cause, out.Remedy = api.CauseOther, checkStatus
-			out.Text = fmt.Sprintf("No command has completed in the last %d seconds, and the volume is degraded.", windowSeconds)
-		}
-		return out
+	if w := in.Hosts.Wait; w.Length >= longWait && (!w.Advancing || c.commands() == 0) {
+		return in.waiting(w)
 	}
 	if in.OnlyDataTimed {
 		c.inferTime()
+	}
+	_, slow := c.slowest()
+	limited, limitedTime := in.limited(slow), c.sum(Time, Time+kinds)+c[LimitWait]
+	c.addHostTimes(&in.Hosts)
+	commands := c.commands()
+	if commands == 0 {
+		out.Cause, out.Text = api.CauseIdle, fmt.Sprintf("Idle: no I/O in the last %d seconds.", windowSeconds)
+		return out
 	}
 	mean := time.Duration(c.sum(Time, Time+kinds) / commands)
 	kind, slow := c.slowest()
@@ -70,9 +74,8 @@ func Diagnose(in Input) api.Diagnosis {
 		mean, f = c.mean(kind), in.explain(kind)
 	}
 	switch {
-	case in.limited(slow):
-		// Commands that queue behind the first one wait too, which is not counted.
-		mean = time.Duration((c.sum(Time, Time+kinds) + c[LimitWait]) / commands)
+	case limited:
+		mean = time.Duration(max(limitedTime, c.sum(Time, Time+kinds)) / commands)
 		out.Cause, out.Remedy = api.CauseLimit, in.raiseLimit()
 		out.Text = fmt.Sprintf("Commands take at least %s, mainly waiting for the volume's rate limit.", spell(mean))
 	case slow:
@@ -147,6 +150,7 @@ func (in *Input) explain(kind int) finding {
 			{c[BucketWait] - missing, in.uploads}, {c[BackpressureWait], in.room},
 		}
 	}
+	parts = append(parts, part{int64(in.Hosts.TransferShare * float64(total)), in.hostLink})
 	for _, p := range parts {
 		total -= p.time
 	}
@@ -250,8 +254,8 @@ func (in *Input) replicas() finding {
 }
 
 func (in *Input) other() finding {
-	return finding{api.CauseOther, "in the CPU, the cache's disk or the transfer from the host",
-		fmt.Sprintf("Check the load of the CPU and the disks%s, and the network to the host.", in.onOwner())}
+	return finding{api.CauseOther, "in the CPU, the cache's disk or the network",
+		fmt.Sprintf("Check the load of the CPU and the disks%s, and the network between the nodes and to the host.", in.onOwner())}
 }
 
 func (in *Input) raiseLimit() string {

@@ -8,6 +8,7 @@ import (
 	"github.com/isergate/isergate/cache"
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/timing"
 )
 
 const ms, second = int64(time.Millisecond), int64(time.Second)
@@ -23,13 +24,28 @@ func TestDiagnose(t *testing.T) {
 			}
 		}
 	}
+	fast := Counters{Count + Reads: 100, Time + Reads: 10 * ms}
+	waiting := func(cause string, advancing bool) func(*Input) {
+		return func(in *Input) {
+			in.Hosts.Wait = timing.Wait{Length: 25 * time.Second, Obstacle: timing.Obstacle{Cause: cause, Advancing: advancing}}
+		}
+	}
+	hosts := func(transferShare float64) func(*Input) {
+		return func(in *Input) {
+			in.Hosts.Count[Reads], in.Hosts.Time[Reads], in.Hosts.TransferShare = 100, 5*second, transferShare
+		}
+	}
 	for _, c := range []struct {
 		name        string
 		counters    Counters
 		change      func(*Input)
 		cause, want string
 	}{
-		{"hung", Counters{}, func(in *Input) { in.Volume.ContractMet = false }, api.CauseOther, "No command has completed"},
+		{"hung", Counters{}, waiting(api.CauseS3, false), api.CauseS3, "Reads have waited 25.0 s for the bucket."},
+		{"hung beside fast commands", committing, waiting(api.CauseHostLink, false), api.CauseHostLink, "for the host to send or take"},
+		{"a copy that advances", committing, waiting(api.CauseS3, true), api.CauseReplication, "Writes take 20 ms"},
+		{"a slow link to the host", fast, hosts(0.9), api.CauseHostLink, "Reads take 50 ms, mainly in the transfer"},
+		{"slow forwarding", fast, hosts(0.1), api.CauseOther, "Reads take 50 ms"},
 		{"failing", Counters{Count + Writes: 9, Failed: 9}, nil, api.CauseOther, "Most commands fail"},
 		{"one slow flush", Counters{Count + Reads: 1e5, Time + Reads: 20 * second, Count + Flushes: 1, Time + Flushes: 9 * ms}, nil, api.CauseNone, "0.2 ms"},
 		{

@@ -3,15 +3,17 @@ package diagnosis
 import (
 	"sync"
 	"time"
+
+	"github.com/isergate/isergate/internal/latency"
 )
 
 // The kinds of commands.
 const (
-	Reads = iota
-	Writes
-	Flushes
-	Discards
-	kinds
+	Reads    = int(latency.Read)
+	Writes   = int(latency.Write)
+	Flushes  = int(latency.Flush)
+	Discards = int(latency.Discard)
+	kinds    = latency.Kinds
 )
 
 // Counters has these two fields for each kind, as in Count+Reads. They include failed commands.
@@ -40,8 +42,10 @@ type Counters [fields]int64
 const Step = 5 * time.Second
 
 const (
-	windowSteps   = 6 // besides the current one
-	windowSeconds = int(windowSteps * Step / time.Second)
+	windowSteps = 6 // besides the current one
+	// Period is the length of the window.
+	Period        = windowSteps * Step
+	windowSeconds = int(Period / time.Second)
 )
 
 // Window keeps the recent growth of a volume's counters. It is short, so that a remedy shows soon.

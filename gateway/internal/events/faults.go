@@ -15,6 +15,7 @@ import (
 // the fault lasts until End or a restart. A new process raises the event again if the cause remains.
 var endedBy = map[string]string{
 	"audit_log_failing":         "audit_log_works",
+	"cache_exceeds_disk":        "",
 	"charts_failing":            "charts_work",
 	"clock_wrong":               "clock_right",
 	"config_reload_failed":      "config_reloaded",

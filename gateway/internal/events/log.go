@@ -50,15 +50,15 @@ func New(log *slog.Logger) *Log {
 // eventTypes are those that are counted from the start, with 0: a rate over the first one is seen.
 var eventTypes = map[string][]string{
 	"error": {
-		"budget_fills", "contract_degraded", "contract_unmet", "files_used_up", "home_map_rebuilt", "journal_damaged", "journal_not_reclaimed", "journal_spill_full", "unknown_volume_in_journal", "unreadable",
+		"budget_fills", "contract_degraded", "contract_unmet", "files_used_up", "home_map_rebuilt", "journal_damaged", "journal_not_reclaimed", "journal_spill_full", "problem_opened", "unknown_volume_in_journal", "unreadable",
 		"volume_failed", "volume_fenced", "volume_not_deleted", "volume_not_opened", "writes_lost",
 	},
 	"warning": {
 		"bucket_full", "bucket_unreachable", "budget_fills", "destage_failing", "home_map_old", "home_map_rebuild", "journal_spilled", "lease_lapsed", "login_refused", "lost_writes_reported", "memory_limit_low",
-		"memory_setting_low", "node_down", "rdma_unavailable", "read_cache_media_failed", "read_cache_truncated", "reservations_cleared", "site_outage", "unconfirmed_writes_discarded", "volume_not_pinned", "volume_restored", "webhook_failing", "writers_slowed",
+		"memory_setting_low", "node_down", "problem_opened", "rdma_unavailable", "read_cache_media_failed", "read_cache_truncated", "reservations_cleared", "site_outage", "unconfirmed_writes_discarded", "volume_not_pinned", "volume_restored", "webhook_failing", "writers_slowed",
 	},
 	"info": {
-		"bucket_not_full", "bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "journal_spill_ended", "policy_changed",
+		"bucket_not_full", "bucket_reachable", "contract_met", "destage_works", "drained", "files_available", "home_map_rebuilt", "journal_reclaimed", "journal_spill_ended", "policy_changed", "problem_closed",
 		"volume_created", "volume_deleted", "volume_resized", "writers_not_slowed",
 	},
 }

@@ -37,6 +37,7 @@ type Node interface {
 	api.SnapshotLabeler
 	api.SnapshotService
 	api.StandbyService
+	api.TimingService
 	api.Uploader
 	api.Verifier
 }

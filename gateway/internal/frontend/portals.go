@@ -97,7 +97,7 @@ func (f *Frontend) serve(p *config.Portal, pending bool) (*portal.Listener, erro
 	}
 	host, _, _ := net.SplitHostPort(p.Listen)
 	o := portal.Options{
-		IPv4Only: net.ParseIP(host).To4() != nil, AddressPending: pending, Observer: f,
+		IPv4Only: net.ParseIP(host).To4() != nil, AddressPending: pending, Observer: f, Refusals: f,
 		Transport: transport, Provider: providers[cmp.Or(p.Provider, config.ProviderAuto)], ISER: f.portals.iser,
 		Metrics: f.portals.metrics, Logger: f.log, MaxPending: f.maxLogins, MaxPendingPerAddress: f.maxLogins / 2,
 	}

@@ -24,8 +24,9 @@ func (f *Frontend) Sessions() []api.Session {
 			Transport: s.Transport, Started: s.Started.UTC(), Running: s.Running, Commands: s.Commands, Connections: []string{},
 			Provider: providerOf(s), Device: s.Device, Link: s.Link, HostName: names.HostName(s.Initiator), Load: f.loads.of(&s),
 		}
+		session.Unresponsive = len(s.Connections) > 0
 		for _, c := range s.Connections {
-			session.Connections = append(session.Connections, c.Remote)
+			session.Connections, session.Unresponsive = append(session.Connections, c.Remote), session.Unresponsive && c.Unresponsive
 		}
 		out = append(out, session)
 	}

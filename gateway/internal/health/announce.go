@@ -16,7 +16,7 @@ import (
 
 const (
 	// hold is how long a problem must be present, or absent, before that is announced. Failovers and
-	// single failed requests end sooner. Lost writes are announced at once.
+	// single failed requests end sooner. See alreadyHeld for the exceptions.
 	hold = 10 * time.Second
 	// maxNamed bounds the volumes and the hosts that a record and a message name.
 	maxNamed = 20
@@ -70,9 +70,9 @@ func (a *announcer) step(ctx context.Context, now time.Time, problems []api.Prob
 		}
 	}
 	a.track(now, records, problems)
-	if a.save(ctx, records) {
+	if saveRecords(ctx, a.store, a.prefix, records) {
 		a.deliver(ctx, now, records)
-		a.save(ctx, records)
+		saveRecords(ctx, a.store, a.prefix, records)
 	}
 }
 
@@ -82,7 +82,7 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 	held := func(p *api.Problem) bool {
 		keys := holdKeys(p, records[p.ID])
 		lasted := func(key string) bool { return now.Sub(cmp.Or(a.changing[key], now)) >= hold }
-		if p.Code == api.ProblemWritesLost || slices.ContainsFunc(keys, lasted) {
+		if alreadyHeld(p, records[p.ID]) || slices.ContainsFunc(keys, lasted) {
 			return true
 		}
 		for _, key := range keys {
@@ -137,6 +137,14 @@ func (a *announcer) track(now time.Time, records map[string]*openRecord, problem
 		}
 	}
 	a.changing = changing
+}
+
+// alreadyHeld reports whether a change needs no hold. Lost writes are certain, and a stall or a silent host
+// has lasted for longer than hold when it is found. r may be nil.
+func alreadyHeld(p *api.Problem, r *openRecord) bool {
+	opens := r == nil || r.Closed != nil
+	lasted := p.Code == api.ProblemVolumeStalled || p.ID == string(api.ProblemHostCutOff)+":"+cutByNetwork
+	return p.Code == api.ProblemWritesLost || opens && lasted
 }
 
 // holdKeys returns the keys under which a change of a problem is timed. Every volume that moves
@@ -220,19 +228,19 @@ func (a *announcer) deliver(ctx context.Context, now time.Time, records map[stri
 	}
 }
 
-// save stores the records if they have changed, and reports success.
-func (a *announcer) save(ctx context.Context, records map[string]*openRecord) bool {
+// saveRecords replaces the records under a prefix if they have changed, and reports success.
+func saveRecords[T any](ctx context.Context, store Store, prefix string, records map[string]*T) bool {
 	want := make(map[string]string, len(records))
 	for id, r := range records {
-		want[a.prefix+id] = encode(r)
+		want[prefix+id] = encode(r)
 	}
-	if maps.Equal(want, a.store.Records(a.prefix)) {
+	if maps.Equal(want, store.Records(prefix)) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	return a.store.UpdateRecords(ctx, func(all map[string]string) {
-		maps.DeleteFunc(all, func(key, _ string) bool { return strings.HasPrefix(key, a.prefix) })
+	return store.UpdateRecords(ctx, func(all map[string]string) {
+		maps.DeleteFunc(all, func(key, _ string) bool { return strings.HasPrefix(key, prefix) })
 		maps.Copy(all, want)
 	}) == nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/procedure"
 )
@@ -46,6 +47,7 @@ type Input struct {
 	Conditions map[string]*api.Conditions // by node ID; nil if the node has reported none
 	Tokens     []api.Validity             // those that expire
 	Paths      *paths.View                // nil if the sessions are unknown
+	Stalls     []timing.Wait
 	Demo       bool
 	Budget     Budget
 	// WebhookError says why a message is undelivered. Judge sets it.
@@ -60,8 +62,8 @@ type Input struct {
 }
 
 // Evaluate returns the problems, sorted. A symptom is listed under its cause: a bucket outage or a
-// dead node is one problem, whatever it does to the volumes. Since is zero where the input does not
-// tell it.
+// dead node is one problem, whatever it does to the volumes. Only what hosts suffer is listed again.
+// Since is zero where the input does not tell it.
 func Evaluate(in Input) []api.Problem {
 	e := evaluation{Input: in, found: map[string]*finding{}, down: map[string]*finding{}}
 	quorum := e.quorum()
@@ -101,6 +103,7 @@ func Evaluate(in Input) []api.Problem {
 		e.copies(v, s)
 		e.volume(v, s)
 	}
+	e.stalls(summaries)
 	e.compareSettings()
 	e.leftOut(summaries)
 	e.interruptedImports(summaries)
@@ -116,6 +119,7 @@ func Evaluate(in Input) []api.Problem {
 		e.faults("", in.Stored, summaries)
 		e.tokens()
 		e.budget()
+		e.cutOff(summaries)
 		e.paths()
 	}
 	if in.WebhookError != "" {
@@ -621,7 +625,7 @@ func (e *evaluation) backlog(s *api.VolumeSummary) {
 		e.add(api.ProblemJournalFilling, "", s.Name, s.Reason, advice{
 			"Journal space is not being reclaimed, so writes to %s will block.", "Free disk space, or remove the cause that the volume names.", "volume show NAME",
 		}).on(s.Owner)
-	case e.uploadsFail(s) || s.DestageStalled || s.Policy.Ack == cache.Object.String() && s.UploadWaitSeconds > overdueAfter.Seconds():
+	case e.uploadsFail(s) || s.DestageStalled:
 		e.add(api.ProblemUploadsBehind, "failing", s.Name, s.LastObjectError, advice{
 			"Uploads of %s are failing or stalled.", "Check the store and the permissions of the bucket. Uploads are retried automatically.", "volume show NAME",
 		}).on(s.Owner).began(s.DestageFailing)

@@ -18,6 +18,10 @@ var impairments = map[string]advice{
 		"The audit log cannot be written on %s, so new entries wait in memory and may be lost.",
 		"Check the space, permissions and disk of the data directory before you restart the node. The process log has the entries too.", "problem list --details",
 	},
+	"cache_exceeds_disk": {
+		"The disk was too small for the configured cache when the gateway started on %s, so it may fill up.",
+		"Free some space, or lower cache.journal or cache.read_cache. Then restart the node, or dismiss this notice.", "problem list --details",
+	},
 	"charts_failing": {
 		"The charts cannot be stored on %s, so they will have a gap.", "Check the space and permissions of the directory charts in the data directory.", "problem list --details",
 	},
@@ -194,7 +198,7 @@ func (e *evaluation) fault(x api.Fault, s *api.VolumeSummary) *finding {
 		f := ofNodes(api.ProblemNodeImpaired, x.Type, a)
 		if strings.HasSuffix(x.Type, "_reload_failed") { // the previous settings still work
 			f.Severity = api.SeverityNotice
-		} else if strings.HasPrefix(x.Type, "memory_") { // a light load may never need it
+		} else if strings.HasPrefix(x.Type, "memory_") || x.Type == "cache_exceeds_disk" { // a light load may never need it
 			f.Severity, f.Action = api.SeverityNotice, api.ActionDismiss
 		} else if x.Type == "directory_in_memory" { // like a local bucket, it suits a trial
 			f.Severity, f.Action = api.SeverityNotice, api.ActionDismiss

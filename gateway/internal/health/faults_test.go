@@ -27,6 +27,7 @@ var trackedEvents = map[string]struct {
 	"config_reload_failed":      {api.ProblemNodeImpaired, "config_reloaded"},
 	"site_settings_rejected":    {api.ProblemNodeImpaired, ""},
 	"credentials_reload_failed": {api.ProblemNodeImpaired, "config_reloaded"},
+	"cache_exceeds_disk":        {api.ProblemNodeImpaired, ""},
 	"directory_in_memory":       {api.ProblemNodeImpaired, ""},
 	"disk_low":                  {api.ProblemJournalFilling, "disk_not_low"},
 	"disk_not_mounted":          {api.ProblemNodeImpaired, ""},
@@ -73,7 +74,7 @@ var stateEvents = map[api.ProblemCode]string{
 const (
 	// pastEvents report something that is over, or that the gateway repairs at once.
 	pastEvents = `bucket_loss_accepted bucket_repaired collection_failed config_reloaded health_records_lost history_changed meter_reset
-		home_map_old home_map_rebuild home_map_rebuilt import_abandoned journal_superseded login_refused lun_unmapped_in_use
+		home_map_old home_map_rebuild home_map_rebuilt import_abandoned journal_superseded login_refused lun_unmapped_in_use problem_opened
 		mirror_repaired mirror_switched read_cache_truncated reservations_cleared rollback_interrupted stale_lun_refused token_outlives_creator
 		site_rebuilt site_record_damaged standby_handed_over standby_promoted standby_reloading volume_deleted volume_not_deleted volume_renamed volume_restored
 		volume_rolled_back volume_set_aside volume_taken_over unconfirmed_writes_discarded`

@@ -33,6 +33,8 @@ const (
 	silencePrefix   = "silence/"   // problem ID, code or "all": api.Silence
 	openPrefix      = "open/"      // problem ID: openRecord
 	ownPrefix       = "own/"       // the same for no_quorum, which no quorum can record
+	storyPrefix     = "story/"     // problem ID: story
+	ownStoryPrefix  = "own-story/" // the same for no_quorum
 )
 
 func encode(value any) string {
@@ -151,7 +153,9 @@ func (l *Ledger) commit(ctx context.Context) error {
 	l.moving.Lock()
 	defer l.moving.Unlock()
 	pending := l.own.Records("")
-	maps.DeleteFunc(pending, func(key, _ string) bool { return strings.HasPrefix(key, ownPrefix) })
+	maps.DeleteFunc(pending, func(key, _ string) bool {
+		return strings.HasPrefix(key, ownPrefix) || strings.HasPrefix(key, ownStoryPrefix)
+	})
 	if len(pending) == 0 || l.shared == Store(l.own) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"maps"
@@ -177,8 +178,11 @@ func (m *Monitor) Schedule(term *jobs.Term, overview func(context.Context) api.O
 		}
 		cutOff := slices.DeleteFunc(slices.Clone(o.Problems), func(p api.Problem) bool { return p.Code != api.ProblemNoQuorum })
 		own.step(ctx, time.Now(), cutOff)
+		o.Time = cmp.Or(o.Time, time.Now().UTC())
+		narrator{m, ledger.own, ownStoryPrefix}.step(ctx, &o, cutOff, m.IsOpen)
 		if coordinator && len(cutOff) == 0 {
 			shared.step(ctx, time.Now(), o.Problems)
+			narrator{m, ledger.shared, storyPrefix}.step(ctx, &o, o.Problems, m.IsOpen)
 			m.prune(ctx, records, &o)
 		} else {
 			clear(shared.changing)
@@ -219,7 +223,7 @@ func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Ove
 		if !n.Reachable {
 			return // its notices are missing
 		}
-		exists[nodePrefix+n.ID] = true
+		exists[nodePrefix+n.ID], exists[loginPrefix+n.ID] = true, true
 	}
 	for _, p := range o.Problems {
 		exists[dismissedPrefix+p.ID] = true
@@ -236,6 +240,9 @@ func (m *Monitor) prune(ctx context.Context, stale map[string]string, o *api.Ove
 			return inForce(decode[api.Silence](value), o.Time)
 		case nodePrefix:
 			return exists[key]
+		case loginPrefix:
+			node, _, _ := strings.Cut(id, "/")
+			return exists[loginPrefix+node]
 		}
 		return true
 	})

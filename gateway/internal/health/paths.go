@@ -13,7 +13,9 @@ import (
 var pathCodes = []api.ProblemCode{api.ProblemHostDisconnected, api.ProblemSinglePath, api.ProblemPathMissing, api.ProblemWrongTransport}
 
 // OfHosts reports whether the problems of a code list hosts.
-func OfHosts(code api.ProblemCode) bool { return slices.Contains(pathCodes, code) }
+func OfHosts(code api.ProblemCode) bool {
+	return slices.Contains(pathCodes, code) || code == api.ProblemHostCutOff || code == api.ProblemVolumeStalled
+}
 
 // pathHistory is what the ledger knows of the problems of hosts.
 type pathHistory struct {
@@ -153,7 +155,7 @@ func (e *evaluation) transports() {
 // pathsCannotTell reports whether a recorded problem of hosts may persist behind a server that is
 // down or has just started.
 func pathsCannotTell(in *Input, p *api.Problem, found []api.Problem) bool {
-	if in.Paths == nil || !OfHosts(p.Code) || in.Paths.Settled() {
+	if in.Paths == nil || !slices.Contains(pathCodes, p.Code) || in.Paths.Settled() {
 		return false
 	}
 	nodes, least := p.Nodes, 1
@@ -162,7 +164,7 @@ func pathsCannotTell(in *Input, p *api.Problem, found []api.Problem) bool {
 	}
 	unexplained := func(host string) bool {
 		listed := slices.ContainsFunc(found, func(other api.Problem) bool {
-			unrelated := p.Code == api.ProblemWrongTransport || other.Code == api.ProblemWrongTransport
+			unrelated := p.Code == api.ProblemWrongTransport || other.Code == api.ProblemWrongTransport || other.Code == api.ProblemVolumeStalled
 			return !unrelated && slices.Contains(other.Hosts, host)
 		})
 		return !listed && !in.Paths.Reaches(host, nodes, least)

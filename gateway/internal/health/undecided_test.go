@@ -10,7 +10,7 @@ import (
 
 // selfEvident codes follow from stored state, or from what a node finds out as soon as it serves.
 const selfEvident = `bucket_throttled bucket_unreachable contract_unmet guard_lifted import_interrupted local_bucket no_quorum node_down node_slow purge_suspended recovery_failed
-	too_few_copies upgrade_pending weak_policy webhook_failing writes_lost`
+	host_cut_off too_few_copies upgrade_pending volume_stalled weak_policy webhook_failing writes_lost`
 
 func TestProblemStaysOpenWhileNobodyCanTell(t *testing.T) {
 	covered := strings.Fields(selfEvident)

@@ -78,7 +78,7 @@ func (v *View) missing(l *link) (missing []*server) {
 // disconnected reports whether a host that should be logged in is at no server, and the failure or
 // restart of a server no longer explains that.
 func (v *View) disconnected(l *link, now time.Time) bool {
-	if !l.named || !l.expected || len(l.sessions) > 0 {
+	if !l.named || !l.expected || len(l.sessions) > 0 || l.lost {
 		return false
 	}
 	waited := false
@@ -110,7 +110,7 @@ func (v *View) Awaited() (phrases []string) {
 		}
 	}
 	for _, g := range groups {
-		phrases = append(phrases, fmt.Sprintf("%s %s no working path through %s", hostNames(g.hosts), verb(g.hosts, "has", "have"), g.nodes))
+		phrases = append(phrases, fmt.Sprintf("%s %s no working path through %s", HostNames(g.hosts), verb(g.hosts, "has", "have"), g.nodes))
 	}
 	return phrases
 }
@@ -147,7 +147,7 @@ func sentence(groups []group, singular, plural, rest string) string {
 	const most = 3
 	var parts []string
 	for _, g := range groups[:min(len(groups), most)] {
-		parts = append(parts, fmt.Sprintf("%s %s %s", hostNames(g.hosts), verb(g.hosts, singular, plural), g.nodes))
+		parts = append(parts, fmt.Sprintf("%s %s %s", HostNames(g.hosts), verb(g.hosts, singular, plural), g.nodes))
 	}
 	if len(groups) > most {
 		parts = append(parts, rest)

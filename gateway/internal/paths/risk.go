@@ -30,7 +30,7 @@ func (v *View) DescribeNode(n *api.ClusterNode) {
 	case self.logins == nil:
 		n.PathsPending = "it does not report its sessions, so hosts may depend on it"
 	case n.CutsOff != nil:
-		n.PathsPending = fmt.Sprintf("%s %s no working path through another node", hostNames(n.CutsOff), verb(n.CutsOff, "has", "have"))
+		n.PathsPending = fmt.Sprintf("%s %s no working path through another node", HostNames(n.CutsOff), verb(n.CutsOff, "has", "have"))
 	}
 	if n.MaintenanceUntil != nil {
 		n.MaintenancePending = cmp.Or(n.MaintenancePending, n.PathsPending)
@@ -66,6 +66,6 @@ func (v *View) Qualify(s *api.ClusterSurvival) {
 		}
 	}
 	for _, g := range groups {
-		s.Text += fmt.Sprintf(" The loss of %s would cut off %s.", g.nodes, hostNames(g.hosts))
+		s.Text += fmt.Sprintf(" The loss of %s would cut off %s.", g.nodes, HostNames(g.hosts))
 	}
 }

@@ -125,7 +125,7 @@ func FromGathered(nodes []api.ClusterNode, all api.Gathered[api.Session]) map[st
 	return logins
 }
 
-// summarize leaves out discovery, and the sessions that only wait for their host to reconnect.
+// summarize leaves out discovery, and the sessions whose host has disconnected or does not answer.
 func summarize(now time.Time, sessions []api.Session) map[pair]api.Login {
 	type use struct {
 		pair
@@ -133,7 +133,7 @@ func summarize(now time.Time, sessions []api.Session) map[pair]api.Login {
 	}
 	logins, ages := map[pair]api.Login{}, map[use]float64{}
 	for _, s := range sessions {
-		if s.Discovery || len(s.Connections) == 0 {
+		if s.Discovery || len(s.Connections) == 0 || s.Unresponsive {
 			continue
 		}
 		p := pair{s.Initiator, s.Target}

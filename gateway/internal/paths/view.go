@@ -17,10 +17,13 @@ import (
 	"github.com/isergate/isergate/gateway/units"
 )
 
-// View is the paths of all hosts at one moment. It is not modified after New.
+// View is the paths of all hosts at one moment. It is not modified after New and FindLosses.
 type View struct {
 	servers []*server // sorted by name
 	links   []*link   // sorted by host and target
+	losses  []Loss
+	names   map[string]string          // of the hosts, by initiator
+	targets map[string]*catalog.Target // those with LUNs
 }
 
 // server is a member that is not a witness.
@@ -42,6 +45,7 @@ type link struct {
 	named    bool
 	expected bool // the host should be logged in
 	attached bool // the target is the host's own
+	lost     bool // it is among the losses
 	scoped   bool // a driver logs in to the target, and the host's script leaves it alone
 	at       map[*server]api.Login
 	sessions []*server
@@ -71,6 +75,7 @@ func New(state *catalog.State, nodes []api.ClusterNode, logins map[string]*api.L
 	slices.SortFunc(v.servers, func(a, b *server) int { return cmp.Compare(a.Name, b.Name) })
 
 	names, targets := map[string]string{}, map[string]*catalog.Target{}
+	v.names, v.targets = names, targets
 	for _, h := range state.Hosts {
 		names[h.Initiator] = h.Name
 	}
@@ -157,8 +162,8 @@ func quote(host string) string {
 	return host
 }
 
-// hostNames returns a phrase of bounded length, such as "hosts db1 and db2".
-func hostNames(hosts []string) string {
+// HostNames returns a phrase of bounded length, such as "hosts db1 and db2".
+func HostNames(hosts []string) string {
 	quoted := make([]string, len(hosts))
 	for i, h := range hosts {
 		quoted[i] = quote(h)

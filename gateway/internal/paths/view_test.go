@@ -64,7 +64,7 @@ func TestHostPaths(t *testing.T) {
 }
 
 func TestForeignNamesAreQuoted(t *testing.T) {
-	if got := hostNames([]string{"db1", "iqn.2026-11.x:y", "a\nb c"}); got != `hosts db1, iqn.2026-11.x:y and "a\nb c"` {
+	if got := HostNames([]string{"db1", "iqn.2026-11.x:y", "a\nb c"}); got != `hosts db1, iqn.2026-11.x:y and "a\nb c"` {
 		t.Error(got)
 	}
 }

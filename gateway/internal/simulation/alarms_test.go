@@ -14,9 +14,13 @@ import (
 // aftermath is how long after the end of a fault a problem may still begin.
 const aftermath = 20 * time.Second
 
+// silenceNoticed is how long the target takes to find that a host does not answer.
+const silenceNoticed = 25 * time.Second
+
 // faultTimes says when a site last had a fault of each kind.
 type faultTimes struct {
 	node, bucket time.Time
+	outage       time.Time // a bucket failed; a thin link is no outage
 	drive        time.Time // a node's drive failed
 	cutOff       time.Time // some nodes lacked the buckets, and others had them
 }
@@ -42,6 +46,7 @@ func (site *modelSite) noteFaults() {
 	}
 	if site.faulty != nil || len(site.outages) > 0 {
 		site.noteBucketFault()
+		site.lastFault.outage = time.Now()
 	}
 	if site.worn != nil {
 		site.noteDriveFault()
@@ -108,6 +113,10 @@ func (t simTurn) explainsAlarm(p api.Problem) bool {
 	switch last := t.site.lastFault; p.Code {
 	case api.ProblemNoQuorum, api.ProblemNodeDown:
 		return follows(last.node)
+	case api.ProblemHostCutOff:
+		return p.Since.Before(last.node.Add(aftermath + silenceNoticed))
+	case api.ProblemVolumeStalled:
+		return follows(last.node) || follows(last.outage)
 	case api.ProblemBucketUnreachable:
 		return follows(last.bucket)
 	case api.ProblemBucketUnsafe:

@@ -28,6 +28,7 @@ var disturbances = []disturbance{
 	{"a drive dies", (*hostLoad).loseDrive},
 	{"sectors become unreadable", (*hostLoad).breakSectors},
 	{"a drive reads slowly", (*hostLoad).slowReads},
+	{storeHangs, (*hostLoad).hangStore},
 }
 
 // pauseBound limits the time in which a volume takes no write. Each includes writePeriod.
@@ -127,7 +128,11 @@ func (t simTurn) disturb(d disturbance) bool {
 	}
 	time.Sleep(time.Second + l.upTo(t.lease())) // any point between two renewals
 	l.forgetPauses()
+	began := time.Now()
 	d.run(l)
+	if d.name != storeHangs {
+		l.checkNoStallSince(began)
+	}
 	t.site.noteNodeFault()
 	t.counts["disturbances: "+d.name]++
 	return true

@@ -192,7 +192,7 @@ func (l *hostLoad) awaitUploads(watch func(*modelCopy)) {
 // its bound since the last check.
 func (l *hostLoad) checkPauses(b pauseBound) {
 	bound, began := b.limit(l.lease()), time.Now()
-	pauses := make([]time.Duration, len(l.volumes))
+	pauses, reported := make([]time.Duration, len(l.volumes)), map[*loadedVolume]bool{}
 	for waiting := true; waiting; {
 		time.Sleep(50 * time.Millisecond)
 		waiting = false
@@ -202,6 +202,14 @@ func (l *hostLoad) checkPauses(b pauseBound) {
 				waiting = waiting || !v.written.After(began)
 			}
 		})
+		for _, v := range l.volumes {
+			var waited time.Duration
+			l.locked(func() { waited = time.Since(v.written) })
+			if waited >= reportedWithin && !reported[v] {
+				l.checkReported(v.modelCopy, "")
+				reported[v] = true
+			}
+		}
 		waiting = waiting && slices.Max(pauses) < time.Minute // go on beyond the bound, to report the length
 	}
 	l.tracef("%s: after %s, writes have paused for %v", l.site.Name, b.after, pauses)

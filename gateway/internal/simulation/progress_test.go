@@ -298,6 +298,8 @@ func (t simTurn) demandHealth() (excuse string) {
 				}
 				t.counts["reports of lost writes: "+cause]++
 				t.as("acknowledgeProblem").did(t.api.AcknowledgeProblem(t.ctx, p.ID, api.AcknowledgeProblem{}), p.ID)
+			} else if p.ID == "host_cut_off:network" && t.explainsAlarm(p) { // the model's hosts do not log in again
+				t.as("acknowledgeProblem").did(t.api.AcknowledgeProblem(t.ctx, p.ID, api.AcknowledgeProblem{}), p.ID)
 			} else if cause := t.problemExcuse(p); cause != "" && !t.recommended {
 				excuse = cmp.Or(excuse, cause)
 				continue

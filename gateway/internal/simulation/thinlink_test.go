@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"path/filepath"
 	"sync"
 	"time"
 
@@ -151,9 +150,6 @@ func (l *hostLoad) loginForBurst(b burst) (x *modelSession) {
 
 // emptyReadCaches restarts the site without its read caches.
 func (l *hostLoad) emptyReadCaches() {
-	NoError(l.t, l.site.Stop())
-	for _, n := range l.site.Nodes {
-		_ = n.Disk.Remove(filepath.Join(n.Cfg.DataDir, "readcache")) // a witness has none
-	}
+	l.site.StopAndEmptyReadCaches()
 	l.start(l.site)
 }

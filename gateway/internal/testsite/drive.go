@@ -102,3 +102,11 @@ func (n *SimNode) delayRead(op vfs.Op, name string, _ int64, _ int) error {
 	}
 	return nil
 }
+
+// StopAndEmptyReadCaches makes the site's next start read all uploaded data from its buckets.
+func (s *WorldSite) StopAndEmptyReadCaches() {
+	NoError(s.W.T, s.Stop())
+	for _, n := range s.Nodes {
+		_ = n.Disk.Remove(filepath.Join(n.Cfg.DataDir, "readcache")) // a witness has none
+	}
+}

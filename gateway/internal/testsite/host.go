@@ -34,6 +34,9 @@ func (w *SimWorld) NewHost(name string) *simHost {
 	return &simHost{w: w, Name: name, net: w.Net.NewInterface()}
 }
 
+// Suspend holds back all that the host sends and receives, as a dead path does, until it ends.
+func (h *simHost) Suspend(on bool) { h.net.Suspend(on) }
+
 // SimSession is a host's session with a target. It never reconnects by itself.
 type SimSession struct {
 	Host    *simHost

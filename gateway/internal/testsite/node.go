@@ -135,6 +135,20 @@ func (n *SimNode) LoseBuckets(after time.Duration) {
 	}))
 }
 
+// HangRequests leaves the node's requests of one kind without an answer, until Mend.
+func (n *SimNode) HangRequests(hung objectstore.Op) {
+	hang := new(func(context.Context, objectstore.Op) error)
+	*hang = func(ctx context.Context, op objectstore.Op) error {
+		for op == hung && n.BucketFault.Load() == hang {
+			if err := backoff.Sleep(ctx, 250*time.Millisecond); err != nil {
+				return fmt.Errorf("%w: %w", objectstore.ErrTransient, err)
+			}
+		}
+		return nil
+	}
+	n.BucketFault.Store(hang)
+}
+
 // Mend ends the faults of the node's network.
 func (n *SimNode) Mend() {
 	n.BucketFault.Store(nil)

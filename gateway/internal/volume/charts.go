@@ -12,20 +12,8 @@ const idleChartInterval = 10 * time.Minute
 // Charts returns what the volumes have recorded for the long-term charts.
 func (s *Set) Charts() *charts.Recorder { return &s.charts }
 
-// minStall is the duration from which one command sets the peak latency. The mean would dilute it,
-// and leaves out flushes and failed commands.
-const minStall = 2 * time.Second
-
-// noteStall keeps the longest command of this step.
-func (v *Volume) noteStall(took time.Duration) {
-	for old := v.stall.Load(); int64(took) > old && !v.stall.CompareAndSwap(old, int64(took)); {
-		old = v.stall.Load()
-	}
-}
-
 // chart records a step of the history, and returns the volume's dirty bytes.
 func (v *Volume) chart(now time.Time, step charts.Values, owned bool) float32 {
-	step[charts.PeakLatency] = float32(v.stall.Swap(0))
 	if engine := v.Engine(); engine == nil || !owned {
 		if v.chartDue = now; step[charts.ReadCount]+step[charts.WriteCount]+step[charts.PeakLatency] == 0 {
 			return 0

@@ -78,7 +78,7 @@ func (v *Volume) Describe(state *catalog.State) api.Volume {
 	if wanted := entry.WantedPolicy(); wanted != entry.Policy {
 		out.WantedPolicy = new(settings.APIPolicy(wanted))
 	}
-	out.Load = v.history.load()
+	out.Load = v.load()
 	out.Encoding, out.Storage = v.describeEncoding(entry), v.Storage()
 	out.Trash = APITrash(state, entry)
 	v.describeSnapshots(state, &out)

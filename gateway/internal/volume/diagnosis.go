@@ -48,7 +48,7 @@ func (v *Volume) diagnose(out *api.Volume, policy cache.Policy) *api.Diagnosis {
 		return nil
 	}
 	in := diagnosis.Input{
-		Volume: out, Policy: policy, OnlyDataTimed: v.set.opt.NoVolumeHistograms,
+		Hosts: v.set.opt.Timings.Recent(v.ID, diagnosis.Period), Volume: out, Policy: policy, OnlyDataTimed: v.set.opt.NoVolumeHistograms,
 		NodeName: v.set.opt.NodeName, CacheBytes: v.set.opt.ReadCacheBytes,
 		Cache: func() (readcache.DiskUsage, int64) { return v.set.opt.Engine.CacheUsage(), v.dataBytes() },
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/charts"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/internal/jobs"
 )
 
@@ -30,9 +31,6 @@ type traffic struct{ count, bytes, nanoseconds atomic.Int64 }
 func (v *Volume) done(o op, bytes int64, began time.Time, err error) {
 	took := time.Since(began)
 	v.stats.Load().done(o, bytes, took, err)
-	if took >= minStall && o != opForward {
-		v.noteStall(took)
-	}
 	if err == nil && o <= opWrite {
 		t := &v.traffic[o]
 		t.count.Add(1)
@@ -53,7 +51,11 @@ func (s *Set) scheduleSamples() {
 		for _, v := range s.All() {
 			owned := v.Copy.Assigned() && !v.Entry().Trashed()
 			totals := v.totals()
-			site[charts.DirtyBytes] += v.chart(now, v.history.add(now, int(steps), totals, owned), owned)
+			var hosts timing.Recent
+			if owned {
+				hosts = s.opt.Timings.Recent(v.ID, length+timing.Step/2)
+			}
+			site[charts.DirtyBytes] += v.chart(now, v.history.add(now, int(steps), totals, hosts, owned), owned)
 			v.recent.Advance(now, int(steps), v.diagnosisCounters(totals), owned)
 			v.observeBucket()
 		}
@@ -104,12 +106,15 @@ type history struct {
 
 // add spreads the growth since the last call over steps, which exceeds 1 after a pause. It returns
 // that growth.
-func (h *history) add(now time.Time, steps int, totals [counters]int64, owned bool) (sum charts.Values) {
+func (h *history) add(now time.Time, steps int, totals [counters]int64, hosts timing.Recent, owned bool) (sum charts.Values) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var growth [counters]float32
 	for i := range totals {
 		sum[i] = float32(max(0, totals[i]-h.last[i])) // a reopened volume counts from 0
+	}
+	addHostTimes(&sum, hosts)
+	for i := range growth {
 		growth[i] = sum[i] / float32(steps)
 	}
 	h.last, h.at = totals, now

@@ -6,6 +6,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/charts"
+	"github.com/isergate/isergate/gateway/internal/timing"
 )
 
 func TestHistory(t *testing.T) {
@@ -14,7 +15,7 @@ func TestHistory(t *testing.T) {
 	now := time.Unix(0, 0)
 	pass := func(steps int, owned bool) api.History {
 		now = now.Add(time.Duration(steps) * stepSeconds * time.Second)
-		h.add(now, steps, totals, owned)
+		h.add(now, steps, totals, timing.Recent{}, owned)
 		return h.describe()
 	}
 	if got := pass(1, true); len(got.Samples) != 1 || h.ring != nil {
@@ -41,7 +42,7 @@ func TestHistory(t *testing.T) {
 
 func TestLoadHasTheHitRatioOfTheChart(t *testing.T) {
 	var h history
-	h.add(time.Time{}, 1, [counters]int64{charts.ReadCount: 4, charts.HitBytes: 1500, charts.MissBytes: 500}, true)
+	h.add(time.Time{}, 1, [counters]int64{charts.ReadCount: 4, charts.HitBytes: 1500, charts.MissBytes: 500}, timing.Recent{}, true)
 	if l, s := h.load(), h.describe().Samples[0]; l.HitBytesPerSecond != 300 || l.MissBytesPerSecond != 100 || *s.HitRatio != 0.75 {
 		t.Errorf("load %+v, sample %+v", l, s)
 	}
@@ -56,7 +57,7 @@ func TestLoad(t *testing.T) {
 		{ReadIOPS: 2, WriteIOPS: 6, ReadBytesPerSecond: 200, WriteBytesPerSecond: 40, LatencySeconds: 0.025},
 		{},
 	} {
-		if h.add(time.Time{}, 1, totals, true); h.load() != want {
+		if h.add(time.Time{}, 1, totals, timing.Recent{}, true); h.load() != want {
 			t.Errorf("step %d: load %+v, want %+v", i, h.load(), want)
 		}
 	}

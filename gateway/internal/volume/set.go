@@ -20,6 +20,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/events"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/repoint"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
@@ -50,6 +51,7 @@ type Options struct {
 	// Publish presents a catalogue to initiators. Only the named targets have changed.
 	Publish func(state catalog.State, targets []string, unitOf func(uuid.UUID) *scsi.LogicalUnit)
 	Ledger  *health.Ledger
+	Timings *timing.Board
 	// ReadCacheBytes is the configured size of the read cache.
 	ReadCacheBytes int64
 	// NodeName returns the name of the node with an ID.

@@ -34,9 +34,9 @@ type Volume struct {
 	traffic   [opWrite + 1]traffic
 	history   history
 	recent    diagnosis.Window
-	stall     atomic.Int64 // see noteStall
-	chartDue  time.Time    // only the sampling uses it
-	listed    time.Time    // when this process learned of the volume
+	observed  cacheUse  // only ObserveOwned uses it
+	chartDue  time.Time // only the sampling uses it
+	listed    time.Time // when this process learned of the volume
 
 	term                  *jobs.Term // ends once the volume is dropped
 	worker, chores        jobs.Task

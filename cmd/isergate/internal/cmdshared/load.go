@@ -51,3 +51,11 @@ const LoadHeads = "READ IOPS\tWRITE IOPS\tREAD\tWRITE"
 func LoadCells(l api.Load) string {
 	return fmt.Sprintf("%.0f\t%.0f\t%s/s\t%s/s", l.ReadIOPS, l.WriteIOPS, view.Size(int64(l.ReadBytesPerSecond)), view.Size(int64(l.WriteBytesPerSecond)))
 }
+
+// LatencyCell shows seconds as milliseconds, or a dash for none.
+func LatencyCell(seconds float32) string {
+	if seconds == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%.2f ms", 1000*seconds)
+}

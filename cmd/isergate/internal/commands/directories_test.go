@@ -9,8 +9,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/isergate/isergate/cache/vfs"
 	"github.com/isergate/isergate/cmd/isergate/internal/clitest"
 	"github.com/isergate/isergate/gateway"
+	"github.com/isergate/isergate/gateway/units"
 	"github.com/isergate/isergate/internal/sitetest"
 )
 
@@ -59,4 +61,20 @@ func TestJournalInMemoryIsReported(t *testing.T) {
 	s.OK("problem dismiss node_impaired:directory_in_memory")
 	s.OK("problem dismiss node_impaired:directory_in_memory --undo")
 	s.OK("problem list", "directory_in_memory")
+}
+
+func TestCacheLargerThanItsDiskIsANotice(t *testing.T) {
+	c := sitetest.Config(t)
+	free, err := vfs.OS().Free(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Cache.ReadCache = 2 * units.Size(free)
+	if _, err := sitetest.Start(t, gateway.Start, gateway.Options{Config: c, Logger: slog.New(slog.DiscardHandler)}); err != nil {
+		t.Fatal(err)
+	}
+	s := clitest.Shell{T: t, API: "unix:" + c.API.Socket}
+	s.OK("problem list --details", "node_impaired:cache_exceeds_disk", "needed", "cache.read_cache")
+	s.OK("status --check")
+	s.OK("problem dismiss node_impaired:cache_exceeds_disk")
 }

@@ -31,6 +31,7 @@ type receiver struct {
 	refusing atomic.Bool
 	mu       sync.Mutex
 	events   map[api.ProblemCode][]string
+	opened   sync.Map // from a problem's ID to the last message that opened it
 }
 
 func newReceiver(t *testing.T) *receiver {
@@ -50,6 +51,9 @@ func newReceiver(t *testing.T) *receiver {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.events[m.Problem.Code] = append(r.events[m.Problem.Code], m.Event)
+		if m.Event == "opened" {
+			r.opened.Store(m.Problem.ID, m.Problem)
+		}
 	}))
 	t.Cleanup(r.Close)
 	return r
@@ -513,6 +517,28 @@ var problemCases = []struct {
 			g.newAPICertificate()
 			g.reload()
 		}
+	}},
+	{code: api.ProblemVolumeStalled, cause: func(s scene) (*gatewayProcess, func()) {
+		server := s3test.New(s.T, s3test.Versitygw)
+		if err := server.CreateBucket(s.Context(), "isergate"); err != nil {
+			s.Fatal(err)
+		}
+		g, proxy := newFaultyGateway(s.T, server, smallCache, "stalled", 1)
+		s.gateway(g).writeNoise(8)
+		g.run("volume", "wait", "crash", "--level", "object")
+		g.restartCold()
+		proxy.Set(hangingDownloads)
+		reader := startReader(s.T, g, "reader", 1)
+		return g, func() {
+			proxy.Set()
+			reader.stop()
+		}
+	}},
+	{code: api.ProblemHostCutOff, cause: func(s scene) (*gatewayProcess, func()) {
+		g := s.plain()
+		reader := startReader(s.T, g, "reader", 0)
+		reader.path.holdBack(true, true)
+		return g, func() { g.run("problem", "acknowledge", "host_cut_off:network") }
 	}},
 	{code: api.ProblemSinglePath, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()

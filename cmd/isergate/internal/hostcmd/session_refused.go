@@ -1,6 +1,7 @@
 package hostcmd
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -27,7 +28,8 @@ func refusedLoginsCommand(c *cli.Env) *cobra.Command {
 			return c.Print(refused, func(w io.Writer) {
 				view.Row(w, "LAST", "NODE", "TARGET", "INITIATOR", "FROM", "ATTEMPTS", "CAUSE")
 				for _, r := range refused {
-					view.Row(w, view.When(&r.Last), c.NameOf(r.Node), view.Dash(view.Printable(r.Target)), view.Printable(r.Initiator), r.Address, r.Count, causes[r.Reason])
+					cause := cmp.Or(causes[r.Reason], strings.ReplaceAll(r.Reason, "_", " ")+": "+view.Printable(r.Detail))
+					view.Row(w, view.When(&r.Last), c.NameOf(r.Node), view.Dash(view.Printable(r.Target)), view.Dash(view.Printable(r.Initiator)), r.Address, r.Count, cause)
 				}
 			})
 		}),

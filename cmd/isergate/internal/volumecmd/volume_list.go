@@ -71,13 +71,10 @@ func importMark(v api.Volume) string {
 func printRankedVolumes(c *cli.Env, volumes []api.Volume, by *cmdshared.SortFlag) error {
 	slices.SortStableFunc(volumes, func(a, b api.Volume) int { return by.Compare(a.Load, b.Load) })
 	return c.Print(volumes, func(w io.Writer) {
-		view.Row(w, "NAME", cmdshared.LoadHeads, "LATENCY", "STATE", "OWNER", "ATTACHED TO")
+		view.Row(w, "NAME", cmdshared.LoadHeads, "LATENCY", "STATE", "OWNER", "ATTACHED TO", "P99")
 		for _, v := range volumes {
-			latency := "-"
-			if v.Load.LatencySeconds > 0 {
-				latency = fmt.Sprintf("%.2f ms", 1000*v.Load.LatencySeconds)
-			}
-			view.Row(w, v.Name, cmdshared.LoadCells(v.Load), latency, plainState(v), view.Dash(cmp.Or(v.OwnerName, view.ShortID(v.Owner))), view.Mappings(v.Mappings, false))
+			view.Row(w, v.Name, cmdshared.LoadCells(v.Load), cmdshared.LatencyCell(v.Load.LatencySeconds), plainState(v),
+				view.Dash(cmp.Or(v.OwnerName, view.ShortID(v.Owner))), view.Mappings(v.Mappings, false), cmdshared.LatencyCell(v.Load.P99LatencySeconds))
 		}
 	})
 }

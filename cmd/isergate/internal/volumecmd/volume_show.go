@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
+	"github.com/isergate/isergate/cmd/isergate/internal/cmdshared"
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
@@ -239,6 +240,9 @@ func printVolume(w io.Writer, v api.Volume, details bool) {
 	view.Row(w, "State", state)
 	if d := v.Diagnosis; d != nil {
 		view.Row(w, "Latency", strings.TrimSpace(d.Text+" "+d.Remedy))
+	}
+	if p99 := v.Load.P99LatencySeconds; p99 > 0 {
+		view.Row(w, "99th percentile", cmdshared.LatencyCell(p99))
 	}
 	policy := presetOf(v) + ": " + policyOf(v)
 	if p := v.WantedPolicy; p != nil {

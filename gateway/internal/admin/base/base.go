@@ -22,6 +22,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/health"
 	"github.com/isergate/isergate/gateway/internal/rules"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/gateway/internal/volume"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/internal/siteclock"
@@ -38,6 +39,7 @@ type Node struct {
 	Buckets *buckets.Set
 	Events  *events.Log
 	Health  *health.Monitor
+	Timings *timing.Relay
 	Jobs    *jobs.Scheduler
 	Logger  *slog.Logger
 	Clock   *siteclock.Clock // may be nil

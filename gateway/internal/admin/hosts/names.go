@@ -63,9 +63,11 @@ func (a *Service) hostDescriber(ctx context.Context, state *catalog.State) func(
 	hostPaths := paths.New(state, nodes, paths.FromGathered(nodes, all)).HostPaths()
 	transports := rules.HostTransports(state)
 	return func(h catalog.Host, disks []string) api.Host {
+		load, timed := loads[h.Initiator], a.opt.Timings.Board.HostLoad(h.Initiator)
+		load.LatencySeconds, load.P99LatencySeconds, load.WaitSeconds = timed.LatencySeconds, timed.P99LatencySeconds, timed.WaitSeconds
 		return api.Host{
 			Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks...), Sessions: counts[h.Initiator], Paths: hostPaths[h.Initiator],
-			Load: loads[h.Initiator], Transport: transports[h.Initiator],
+			Load: load, Transport: transports[h.Initiator],
 		}
 	}
 }

@@ -3,6 +3,7 @@ package report
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -53,6 +54,7 @@ func (a *Service) ScheduleCharts(term *jobs.Term, modelMisses func() readcache.M
 			recorder.Discard()
 			return nil
 		}
+		defer a.charts.Complete(minute.Add(charts.Step))
 		return cmp.Or(a.charts.Flush(recorder, minute), a.copyCharts(ctx))
 	}
 	announce := func(err error) {
@@ -67,6 +69,7 @@ func (a *Service) ScheduleCharts(term *jobs.Term, modelMisses func() readcache.M
 			a.opt.Logger.Warn("cannot read all charts", "err", err)
 		}
 		nextMinute()
+		a.charts.Complete(minute)
 		term.Defer(func() { _ = store(ctx) }) // the node is stopping
 		next := func(time.Time) time.Time { return due }
 		term.Add(nil, jobs.Job{Name: "charts", Period: charts.Step, Next: next, MaxRetry: time.Second, Run: store, Changed: announce})
@@ -138,6 +141,24 @@ func (a *Service) Charts(ctx context.Context, q api.ChartQuery) (api.Charts, err
 	}
 	out.Recording, out.Events = a.recordsCharts(), list[max(0, len(list)-maxChartEvents):]
 	return out, err
+}
+
+// RecentCharts implements api.TimingService.
+func (a *Service) RecentCharts(_ context.Context, volume string) (api.RecentCharts, error) {
+	id := charts.Site
+	if volume != "" {
+		entry, err := rules.Find(new(a.opt.Catalog.State()), volume)
+		if err != nil {
+			return api.RecentCharts{}, err
+		}
+		id = entry.ID
+	}
+	return a.opt.Timings.Board.Charts(id), nil
+}
+
+// Timings implements api.TimingService.
+func (a *Service) Timings(ctx context.Context, after int64) (json.RawMessage, error) {
+	return a.opt.Timings.Timings(ctx, after)
 }
 
 // foldEvents keeps the first event of each kind in a step, so that one failover of many volumes does

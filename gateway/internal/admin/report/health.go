@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -42,7 +43,7 @@ func (a *Service) judge(o *api.Overview, cluster api.Cluster, volumes []api.Volu
 	}
 	in := health.Input{
 		Overview: o, Cluster: cluster, Volumes: volumes, Schedules: schedules, Limits: rules.SiteLimits(&state), Demo: a.opt.Config.Demo,
-		Conditions: conditions, Tokens: expiringTokens(&state), Budget: a.budget(), Paths: hosts,
+		Conditions: conditions, Tokens: expiringTokens(&state), Budget: a.budget(), Paths: hosts, Stalls: a.opt.Timings.Board.Stalls(),
 	}
 	a.opt.Health.Judge(in)
 	return in
@@ -70,7 +71,7 @@ func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[str
 	case i < 0:
 		return nil, nil, rules.NotFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
 	case o.Problems[i].Action != action:
-		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, lifted guards and suspended purges are acknowledged and only notices about a choice are dismissed; any other problem closes with its cause", action, id)
+		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, hosts that are cut off, lifted guards and suspended purges are acknowledged and only notices about a choice are dismissed; any other problem closes with its cause", action, id)
 	}
 	volumes = map[string]string{}
 	for _, v := range o.Volumes {
@@ -94,9 +95,15 @@ func (a *Service) changeLedger(ctx context.Context, change func(context.Context)
 
 // AcknowledgeProblem implements api.HealthService.
 func (a *Service) AcknowledgeProblem(ctx context.Context, id string, r api.AcknowledgeProblem) error {
-	affected, _, err := a.actOn(ctx, id, api.ActionAcknowledge)
+	affected, hosts, err := a.actOn(ctx, id, api.ActionAcknowledge)
 	if err != nil {
 		return err
+	}
+	if strings.HasPrefix(id, string(api.ProblemHostCutOff)) {
+		if len(r.Volumes) > 0 {
+			return rules.Invalid("problem %s concerns hosts, so it cannot be acknowledged for single volumes: name none", id)
+		}
+		return a.changeLedger(ctx, func(ctx context.Context) error { return a.acknowledgeCutOff(ctx, hosts) })
 	}
 	var ids []uuid.UUID
 	state := a.opt.Catalog.State()

@@ -103,6 +103,7 @@ func (a *Service) addPaths(o *api.Overview, logins map[string]*api.Logins) *path
 	}
 	state := a.opt.Catalog.State()
 	view := paths.New(&state, nodes, logins)
+	view.FindLosses(a.opt.Ledger.Logins())
 	if o.Member && len(state.Targets) > 0 {
 		for i := range o.Nodes {
 			view.DescribeNode(&o.Nodes[i].ClusterNode)

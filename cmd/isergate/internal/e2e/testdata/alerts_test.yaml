@@ -49,6 +49,38 @@ tests:
               runbook: /usr/share/doc/isergate/runbook.md#contract_unmet
       - {alertname: IsergateContractUnmet, eval_time: 40m, exp_alerts: []}
 
+  - name: VolumeStalled
+    interval: 5s
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="volume_stalled",severity="critical"}
+        values: 0x11 1x23 0x60
+    alert_rule_test:
+      - {alertname: IsergateVolumeStalled, eval_time: 0m, exp_alerts: []}
+      - alertname: IsergateVolumeStalled
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: volume_stalled}
+            exp_annotations:
+              summary: Hosts have been waiting for volumes of isergate for 20 seconds
+              runbook: /usr/share/doc/isergate/runbook.md#volume_stalled
+      - {alertname: IsergateVolumeStalled, eval_time: 4m, exp_alerts: []}
+
+  - name: HostCutOff
+    interval: 5s
+    input_series:
+      - series: isergate_problems{job="isergate",instance="a",code="host_cut_off",severity="critical"}
+        values: 0x11 1x23 0x60
+    alert_rule_test:
+      - {alertname: IsergateHostCutOff, eval_time: 1m, exp_alerts: []}
+      - alertname: IsergateHostCutOff
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: isergate, code: host_cut_off}
+            exp_annotations:
+              summary: A failure has cut hosts off from their disks in isergate
+              runbook: /usr/share/doc/isergate/runbook.md#host_cut_off
+      - {alertname: IsergateHostCutOff, eval_time: 4m, exp_alerts: []}
+
   - name: VolumeNotServed
     interval: 1m
     input_series:

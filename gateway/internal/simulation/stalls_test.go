@@ -1,0 +1,72 @@
+package simulation
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/objectstore"
+)
+
+const (
+	storeHangs = "uploads hang"
+	// reportedWithin is how long a host may wait before a problem names its volume.
+	reportedWithin = 40 * time.Second
+)
+
+// hangStore leaves uploads without an answer, while hosts write to a volume whose flushes need them.
+func (l *hostLoad) hangStore() {
+	v := oneOf(l.simulation, l.volumes...)
+	l.did(nil, v.name)
+	setPolicy := func(p api.Policy) {
+		l.mustSucceed("changeVolume", func() error {
+			return ErrorOf(l.client(l.site).ChangeVolume(l.t.Context(), v.id, api.ChangeVolume{Ack: &p.Ack, Flush: &p.Flush, OnUnmet: &p.OnUnmet}))
+		})
+	}
+	defer setPolicy(v.listed.Policy)
+	setPolicy(api.Policy{Ack: "object", Flush: "object", OnUnmet: "block"})
+	l.awaitWrites()
+	for _, n := range l.site.Nodes {
+		n.HangRequests(objectstore.OpPut)
+		defer n.Mend()
+	}
+	time.Sleep(reportedWithin)
+	l.checkReported(v.modelCopy, "volume_stalled:s3")
+	for _, n := range l.site.Nodes {
+		n.Mend()
+	}
+	l.site.noteBucketFault()
+	l.site.lastFault.outage = time.Now()
+	l.forgetPauses()
+	l.awaitWrites()
+}
+
+// checkReported demands that a critical problem names a volume for which a host has been waiting. An
+// empty id allows any problem.
+func (l *hostLoad) checkReported(c *modelCopy, id string) {
+	health, err := l.client(l.site).Health(l.t.Context())
+	names := func(p api.Problem) bool {
+		return p.Severity == api.SeverityCritical && slices.Contains(p.Volumes, c.listed.Name) && (id == "" || p.ID == id)
+	}
+	if !slices.ContainsFunc(health.Problems, names) {
+		l.failf("a host has waited for %s for %v, and the problems are %s (%v)", c, reportedWithin, Briefly(health.Problems), err)
+	}
+	l.counts["check: a waiting host is reported"]++
+}
+
+// checkNoStallSince follows a fault through which the site has served its hosts.
+func (l *hostLoad) checkNoStallSince(began time.Time) {
+	var events api.Gathered[api.Event]
+	l.mustSucceed("listClusterEvents", func() (err error) {
+		events, err = l.client(l.site).ClusterEvents(l.t.Context(), "")
+		return err
+	})
+	for _, e := range events.Items {
+		if e.Type == "problem_opened" && e.Time.After(began) && strings.HasPrefix(e.Text, string(api.ProblemVolumeStalled)) {
+			l.failf("a false alarm at %.3f: %s", e.Time.Sub(l.began).Seconds(), e.Text)
+		}
+	}
+	l.counts["check: a site that serves has no stall"]++
+}
