@@ -8,7 +8,7 @@ const doc = JSON.parse(execFileSync("go", ["run", "./.ci/openapi"], { cwd: "../.
 
 // The document allows null for every list, because Go encodes a nil slice so. An optional list is
 // omitted instead, and the server fills all lists of these replies.
-const filled = `CacheSizing Charts Cost History Host Keys Overview Reservations Schedule Snapshot
+const filled = `CacheSizing Charts Cost History Host Keys Overview RecentCharts Reservations Schedule Snapshot
   SnapshotDiff Session Setting SettingOnNodes Settings
   Standby Target Timeline Upgrade Volume VolumeCost VolumeSummary`.split(/\s+/);
 const isFilled = (name) => filled.includes(name) || name.startsWith("Gathered");

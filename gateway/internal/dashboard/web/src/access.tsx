@@ -117,24 +117,30 @@ function Refusals({ list }: { list: RefusedLogin[] }) {
     r.reason === "no_acl" && entryOf(targets, r.target, r.initiator) ? (
       <Badge tone="ok">Granted</Badge>
     ) : (
-      r.reason !== "no_such_target" && <GrantAccess target={r.target} refused={r} />
+      ["no_acl", "authentication_failed"].includes(r.reason) && <GrantAccess target={r.target} refused={r} />
     );
   return (
     <Card title="Refused logins">
       <Table
         rows={list.toReversed()}
         size={5}
-        id={(r) => JSON.stringify([r.node, r.target, r.initiator])}
+        id={(r) => JSON.stringify([r.node, r.target, r.initiator || r.address])}
         empty=""
         columns={{
           Initiator: (r) => (
             <>
-              {r.initiator}
+              {r.initiator || "Not sent"}
               <small>{r.address}</small>
             </>
           ),
-          Target: (r) => r.target || "Discovery",
-          Reason: (r) => reasons[r.reason] ?? words(r.reason),
+          Target: (r) => r.target || (r.initiator ? "Discovery" : "Not sent"),
+          Reason: (r) =>
+            reasons[r.reason] ?? (
+              <>
+                {words(r.reason)}
+                <small>{r.detail}</small>
+              </>
+            ),
           "Last attempt": (r) => (
             <>
               <time>{timestamp(r.last)}</time>

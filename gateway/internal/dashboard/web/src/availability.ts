@@ -10,6 +10,9 @@ const states: Record<string, string> = {
 };
 
 export const isOnline = (v: VolumeSummary) => !v.stale && v.state === "available";
+/** Whether a host's commands are stalled, or cannot reach the volume. */
+export const isFrozen = (v: VolumeSummary) =>
+  ["volume_stalled", "host_cut_off"].includes(v.health?.code ?? "");
 const fullCopies = 3;
 
 /** A new volume may lack a replica for a while before the problem too_few_copies says so. */
@@ -37,6 +40,7 @@ export function availability(v: VolumeSummary): Availability {
     if (code === "import_interrupted") return { title: "Import interrupted", severity, problem: uploaded };
     return { title: `Importing, ${uploaded}`, severity: code ? severity : "", problem };
   }
+  if (isFrozen(v) && title) return { title, severity };
   const state = states[v.state] ?? sentence(v.state);
   const served = isOnline(v) || v.state === "degraded";
   const short = served && lacksCopies(v);

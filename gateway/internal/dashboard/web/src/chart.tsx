@@ -2,7 +2,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import { clock, count, timestamp, words } from "./format";
-import type { ChartPoint, Event, Metric, Sample, SlowPeriod } from "./types";
+import type { Event, Metric, Point, SlowPeriod } from "./types";
 import { Card } from "./ui";
 
 // These colours suit both themes.
@@ -58,15 +58,17 @@ function drawMarks(plot: uPlot, { events = [], slow = [] }: Axis) {
 
 interface Props extends Axis {
   title: string;
-  samples: (Sample & Partial<ChartPoint>)[];
+  samples: Point[];
+  /** What the legend shows while the pointer is elsewhere. The default is the latest sample. */
+  current?: Partial<Point>;
   series: Record<string, Metric>;
   format: (value: number) => string;
   max?: number;
   binary?: boolean;
 }
 
-/** A time series. Its legend shows the sample under the pointer, or the latest. */
-export function Chart({ title, samples, series, format, max, binary, ...shared }: Props) {
+/** A time series. Its legend shows the sample under the pointer, or the current values. */
+export function Chart({ title, samples, current, series, format, max, binary, ...shared }: Props) {
   const { step = 0, events = [] } = shared;
   const latest = useRef(shared);
   latest.current = shared;
@@ -163,7 +165,7 @@ export function Chart({ title, samples, series, format, max, binary, ...shared }
   );
 
   const legend = Object.entries(series).map(([label, metric], i) => {
-    const value = samples.at(cursor ?? -1)?.[metric];
+    const value = (cursor == null && current ? current : samples.at(cursor ?? -1))?.[metric];
     return (
       <span key={label} class="legend">
         <i style={{ background: colors[i] }} />

@@ -1,7 +1,7 @@
 // Filtering, sorting and totals for the list of volumes.
 import { availability } from "./availability";
 import { presetOf } from "./durability";
-import { sentence, shortID } from "./format";
+import { duration, sentence, shortID } from "./format";
 import type {
   HostLoad,
   Load,
@@ -22,22 +22,23 @@ export const hostsOf = (v: VolumeBase) => [...new Set(v.mappings.map(hostOfMappi
 export const policyOf = ({ policy: p }: VolumeBase) => (p.ack === p.flush ? p.ack : `${p.ack} / ${p.flush}`);
 export const iops = (l?: HostLoad) => (l ? l.read_iops + l.write_iops : 0);
 export const throughput = (l?: HostLoad) => (l ? l.read_bytes_per_second + l.write_bytes_per_second : 0);
+/** Whether a host has been waiting for so long that the averages would hide it. */
+export const isWaiting = (l?: HostLoad) => (l?.wait_seconds ?? 0) >= 2;
 export const sum = <T>(rows: T[], of: (row: T) => number | undefined) =>
   rows.reduce((total, row) => total + (of(row) ?? 0), 0);
 
-/** The load of the volumes that report. Its latency is the mean of all their commands. */
-export function totalLoad(volumes: Pick<VolumeSummary, "load" | "stale">[]): Load {
-  const loads = volumes.flatMap((v) => (!v.stale && v.load) || []);
-  const total = (field: keyof Load) => sum(loads, (l) => l[field]);
-  return {
-    read_iops: total("read_iops"),
-    write_iops: total("write_iops"),
-    read_bytes_per_second: total("read_bytes_per_second"),
-    write_bytes_per_second: total("write_bytes_per_second"),
-    hit_bytes_per_second: total("hit_bytes_per_second"),
-    miss_bytes_per_second: total("miss_bytes_per_second"),
-    latency_seconds: sum(loads, (l) => l.latency_seconds * iops(l)) / (sum(loads, iops) || 1),
-  };
+export const noLoad: Load = {
+  read_iops: 0,
+  write_iops: 0,
+  read_bytes_per_second: 0,
+  write_bytes_per_second: 0,
+  latency_seconds: 0,
+};
+
+/** The latency in a table of volumes or hosts. */
+export function latencyOf(l?: HostLoad) {
+  if (isWaiting(l)) return `Waiting ${duration(l?.wait_seconds ?? 0)}`;
+  return l?.latency_seconds ? duration(l.latency_seconds) : undefined;
 }
 
 /** As in the charts and the metrics, this is a share of the bytes read from uploaded data. */
@@ -156,7 +157,7 @@ export const volumeKeys = (o: Overview): SortKeys<VolumeSummary> => ({
   Durability: (v) => presetOf(v.policy, o.member),
   IOPS: (v) => iops(v.load),
   Throughput: (v) => throughput(v.load),
-  Latency: (v) => v.load?.latency_seconds ?? 0,
+  Latency: (v) => Math.max(v.load?.latency_seconds ?? 0, v.load?.wait_seconds ?? 0),
   Size: (v) => v.size_bytes,
   Stored: (v) => v.stored_bytes,
   Lag: (v) => v.rpo_seconds,

@@ -28,7 +28,7 @@ const minute = (seconds: number) => timestamp(new Date(seconds * 1000).toISOStri
 
 type Samples = Axis & { samples: Sample[] };
 
-const loadCharts = {
+export const loadCharts = {
   Latency: { series: { Read: "read_latency_seconds", Write: "write_latency_seconds" }, format: duration },
   "Hit ratio": { series: { Read: "hit_ratio" }, format: hitPercent, max: 1 },
   IOPS: { series: { Read: "read_iops", Write: "write_iops" }, format: compact },
@@ -39,44 +39,15 @@ const loadCharts = {
   },
 } as const;
 
-type LoadChart = keyof typeof loadCharts;
+export type LoadChart = keyof typeof loadCharts;
 
-const LoadCharts = ({
-  period = "",
-  only = Object.keys(loadCharts) as LoadChart[],
-  ...props
-}: Samples & { period?: string; only?: LoadChart[] }) => (
+const LoadCharts = (props: Samples) => (
   <>
-    {only.map((title) => (
-      <Chart key={title} title={title + period} {...loadCharts[title]} {...props} />
+    {Object.entries(loadCharts).map(([title, chart]) => (
+      <Chart key={title} title={title} {...chart} {...props} />
     ))}
   </>
 );
-
-/** The last hour of the site, or of a volume. */
-export function RecentLoad({ volume, only }: { volume?: string; only?: LoadChart[] }) {
-  const { data: c, error } = usePoll("GET /v1/charts", { volume, seconds: "3600" }, 15_000);
-  const missing =
-    c?.recording === false
-      ? "Charts are kept once the upgrade is finalized."
-      : "The chart of the last hour begins within two minutes.";
-  return c?.points.length ? (
-    <div class="columns">
-      <LoadCharts
-        period=", last hour"
-        only={only}
-        samples={c.points}
-        step={c.step_seconds}
-        events={c.events}
-        slow={c.slow_periods}
-      />
-    </div>
-  ) : (
-    <Card>
-      <Empty>{c ? missing : error ? `No chart: ${error}.` : "Loading…"}</Empty>
-    </Card>
-  );
-}
 
 function Waits({ history: { waits: w } }: { history: History }) {
   const total = w.journal_seconds + w.replication_seconds + w.s3_seconds + w.backpressure_seconds;

@@ -63,6 +63,19 @@ function ProblemAction({ problem: p, overview, volume }: Props & { problem: Prob
         <Command text={`isergate problem acknowledge ${p.id}`} />
       </kbd>
     );
+  if (p.code === "host_cut_off")
+    return (
+      <Action
+        label="Acknowledge"
+        title={`Acknowledge: ${p.title}`}
+        submit={() => call("POST /v1/problems/{problem}/acknowledge", { problem: p.id }, {})}
+      >
+        <p>
+          This closes the problem for {p.hosts?.join(", ")}. Do that only if you know that those hosts are
+          switched off.
+        </p>
+      </Action>
+    );
   if (p.action === "acknowledge")
     return (
       <Action

@@ -9,4 +9,5 @@ export type OverviewUpdate = api.Overview;
 export type VolumeBase = api.Volume | api.VolumeSummary;
 export type BucketCost = api.VolumeCost | api.MirrorCost | api.JobCost | api.CostFigures;
 export type Gathered<T> = Omit<api.GatheredEvent, "items"> & { items: T[] };
-export type Metric = Exclude<keyof api.ChartPoint, "time">;
+export type Point = api.Sample & Partial<api.ChartPoint & api.RecentPoint>;
+export type Metric = Exclude<keyof Point, "time">;

@@ -391,7 +391,7 @@ async function loseConnectionAsViewer() {
     await visit(route);
     assert.deepEqual(await page.locator("main button").allInnerTexts(), [], route);
   }
-  await page.getByRole("img", { name: /^IOPS, last hour, peak \d/ }).waitFor();
+  await page.getByRole("img", { name: /^IOPS, live, peak \d/ }).waitFor();
   expectErrors(/net::ERR_/);
   await ask("kill-watched");
   await see(".notice", "Stale data");

@@ -11,7 +11,7 @@ import {
   choices,
   filterVolumes,
   hitRatio,
-  totalLoad,
+  latencyOf,
   labelsOf,
   parseLabels,
   replacementProgress,
@@ -259,7 +259,7 @@ test("a failover takes a row for each kind of event, not for each volume", () =>
   );
 });
 
-test("the site's latency is weighted by commands, and its hit ratio by bytes", () => {
+test("a wait replaces the latency, and the hit ratio counts bytes", () => {
   const load = (read_iops: number, latency_seconds: number, hit?: number, missed?: number): Load => ({
     read_iops,
     write_iops: 0,
@@ -269,16 +269,12 @@ test("the site's latency is weighted by commands, and its hit ratio by bytes", (
     hit_bytes_per_second: hit,
     miss_bytes_per_second: missed,
   });
-  const total = totalLoad([
-    { load: load(30, 1, 900) },
-    { load: load(10, 5, undefined, 100) },
-    { load: load(1000, 9, 0, 5000), stale: true },
-    {},
-  ]);
-  assert.deepEqual([total.read_iops, total.latency_seconds, hitRatio(total)], [40, 2, 0.9]);
+  const waiting = { ...load(0, 0.001), wait_seconds: 25 };
+  assert.deepEqual([load(30, 0.001), waiting, undefined].map(latencyOf), ["1 ms", "Waiting 25 s", undefined]);
+  assert.equal(hitRatio(load(40, 2, 900, 100)), 0.9);
   assert.deepEqual([0.29, 0.9996, 1].map(hitPercent), ["29%", "99.9%", "100%"]);
   assert.equal(hitRatio(load(1, 1, undefined, 100)), 0);
-  assert.deepEqual([totalLoad([]).latency_seconds, hitRatio(totalLoad([]))], [0, undefined]);
+  assert.equal(hitRatio(load(0, 0)), undefined);
 });
 
 test("the trash stays apart from the volumes through updates", () => {

@@ -6,6 +6,7 @@ import { awaitsUpgrade, iops, sorted, throughput, type SortKeys } from "../fleet
 import { Action, Field, mayChange, Select, type Values } from "../form";
 import { bytes, compact, number } from "../format";
 import { usePoll } from "../live";
+import { Latency } from "../load";
 import { connection, transportNames, transportOf } from "../paths";
 import type { Host, Overview } from "../types";
 import { Card, contains, Heading, Loaded, Search, Status, Table } from "../ui";
@@ -16,8 +17,9 @@ const hostKeys: SortKeys<Host> = {
   Name: (h) => h.name ?? h.initiator,
   IOPS: (h) => iops(h.load),
   Throughput: (h) => throughput(h.load),
+  Latency: (h) => Math.max(h.load?.latency_seconds ?? 0, h.load?.wait_seconds ?? 0),
 };
-const figures = ["IOPS", "Throughput"];
+const figures = ["IOPS", "Throughput", "Latency"];
 const firstOrder = (column: string) => (figures.includes(column) ? `-${column}` : column);
 
 const nameHost = (value: Values, initiator: string, rename: boolean) =>
@@ -177,6 +179,7 @@ export function HostsPage({ overview }: { overview: Overview }) {
                   Transport: (h) => <Transport host={h} />,
                   IOPS: (h) => compact(iops(h.load)),
                   Throughput: (h) => `${bytes(throughput(h.load))}/s`,
+                  Latency: (h) => <Latency load={h.load} />,
                   Volumes: (h) => <Disks host={h} />,
                   Actions: mayChange() && ((h) => <HostActions host={h} overview={overview} />),
                 }}

@@ -1,14 +1,14 @@
 import { RefusedLogins } from "../access";
 import { CreateVolume } from "../actions";
-import { isOnline, lacksCopies } from "../availability";
+import { isFrozen, isOnline, lacksCopies } from "../availability";
 import { Coverage } from "../coverage";
 import { FirstSteps } from "../firststeps";
-import { nodeName, sorted, sum, totalLoad, volumeKeys } from "../fleet";
+import { nodeName, sorted, noLoad, sum, volumeKeys } from "../fleet";
 import { bytes, count, duration, entries, number, timestamp, words } from "../format";
 import { HitRatioTile, LatencyTile } from "../load";
 import { SiteMirrors } from "../mirrors";
-import { RecentLoad } from "../performance";
 import { Problems, toneOf, Verdict } from "../problems";
+import { RecentLoad, useRecent } from "../recent";
 import { Silence, Silences } from "../silences";
 import { standbyRole, StandbySite } from "../standby";
 import type { Load, Operation, Overview } from "../types";
@@ -25,14 +25,14 @@ function toneFor(o: Overview, ...codes: string[]) {
 const notReporting = (o: Overview) => o.volumes.filter((v) => v.stale).length;
 const busyVolumes = (o: Overview) => o.volumes.filter((v) => v.load && !v.stale);
 
-function Tiles({ overview: o }: { overview: Overview }) {
-  const online = o.volumes.filter(isOnline);
+function Tiles({ overview: o, load = noLoad }: { overview: Overview; load?: Load }) {
+  const online = o.volumes.filter((v) => isOnline(v) && !isFrozen(v));
   const short = online.filter(lacksCopies).length;
+  const frozen = o.volumes.filter(isFrozen).length;
   const importing = o.volumes.filter((v) => v.state === "importing").length;
   const down = o.nodes.filter((n) => n.condition === "down" || n.condition === "unknown");
   const maintained = o.nodes.filter((n) => n.maintenance_until);
   const partial = notReporting(o) > 0 && `Without ${count(notReporting(o), "volume")} not reporting`;
-  const load = totalLoad(o.volumes);
   function worst(label: string, field: keyof Load) {
     const [first, second] = sorted(busyVolumes(o), { field: (v) => v.load?.[field] ?? 0 }, "-field");
     return second && first?.load?.[field] ? (
@@ -46,9 +46,22 @@ function Tiles({ overview: o }: { overview: Overview }) {
       <Tile
         label="Volumes online"
         value={`${number(online.length)} of ${number(o.volumes.length)}`}
-        note={short ? `${number(short)} with a copy missing` : "Ready for reads and writes"}
+        note={
+          frozen
+            ? `${number(frozen)} with frozen I/O`
+            : short
+              ? `${number(short)} with a copy missing`
+              : "Ready for reads and writes"
+        }
         remark={importing > 0 && count(importing, "unfinished import")}
-        tone={toneFor(o, "contract_unmet", "volume_not_served", "no_quorum")}
+        tone={toneFor(
+          o,
+          "contract_unmet",
+          "volume_not_served",
+          "volume_stalled",
+          "host_cut_off",
+          "no_quorum",
+        )}
       />
       <Tile
         label="Nodes up"
@@ -64,7 +77,10 @@ function Tiles({ overview: o }: { overview: Overview }) {
         }
         tone={toneFor(o, "node_down", "no_quorum")}
       />
-      <LatencyTile load={load} remark={partial || worst("Slowest", "latency_seconds")} />
+      <LatencyTile
+        load={load}
+        remark={worst("Longest wait", "wait_seconds") ?? worst("Slowest", "latency_seconds")}
+      />
       <HitRatioTile load={load} remark={partial || worst("Most misses", "miss_bytes_per_second")} />
     </div>
   );
@@ -129,6 +145,7 @@ export const UnknownStatePage = ({ overview }: { overview: Overview }) => (
 
 export function OverviewPage({ overview: o }: { overview: Overview }) {
   const role = standbyRole(o);
+  const recent = useRecent();
   return (
     <>
       <Heading title="Overview">
@@ -139,12 +156,12 @@ export function OverviewPage({ overview: o }: { overview: Overview }) {
         overview={o}
         otherwise={`${role === "following" ? "Standby site; serves " : ""}${count(o.volumes.length, "volume")} on ${count(o.nodes.length, "node")}`}
       />
-      <Tiles overview={o} />
+      <Tiles overview={o} load={recent.data?.load} />
       <Problems overview={o} />
       <Silences overview={o} />
       {(!role || role === "publishing") && <FirstSteps overview={o} />}
       {role && role !== "publishing" && <StandbySite />}
-      <RecentLoad />
+      <RecentLoad from={recent} titles={["IOPS", "Latency", "Throughput", "Longest wait"]} />
       <div class="columns">
         <Bucket overview={o} />
         <Coverage overview={o} />

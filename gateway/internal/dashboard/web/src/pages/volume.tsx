@@ -1,7 +1,7 @@
 import { MapDisk, Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
 import { ConnectHost, Detach } from "../attach";
-import { hostOfMapping, labelsOf, totalLoad } from "../fleet";
+import { hostOfMapping, labelsOf, noLoad } from "../fleet";
 import { bytes, number, readableURLs, sentence, timestamp } from "../format";
 import { VolumeHistory } from "../history";
 import { ExportImage } from "../images";
@@ -10,10 +10,11 @@ import { Limits } from "../limits";
 import { usePoll } from "../live";
 import { LoadTiles } from "../load";
 import { VolumeMirrors } from "../mirrors";
-import { Performance, RecentLoad } from "../performance";
+import { Performance } from "../performance";
 import { Copies } from "../placement";
 import { Durability } from "../policy";
 import { Problems, VolumeStatus } from "../problems";
+import { RecentLoad, useRecent } from "../recent";
 import { UndoRevert } from "../revert";
 import { Schedules } from "../schedules";
 import { Snapshots } from "../snapshots";
@@ -51,18 +52,20 @@ const Hosts = ({ volume: v }: { volume: Volume }) => (
   </Card>
 );
 
+function PresentLoad({ volume }: { volume: string }) {
+  const recent = useRecent(volume);
+  return (
+    <>
+      <LoadTiles load={recent.data?.load ?? noLoad} />
+      <RecentLoad from={recent} titles={["IOPS", "Latency"]} volume={volume} />
+    </>
+  );
+}
+
 function Summary({ volume: v, overview: o }: { volume: Volume; overview: Overview }) {
   return (
     <>
-      {!v.trash && v.state !== "importing" && (
-        <>
-          <LoadTiles
-            load={totalLoad(o.volumes.filter((s) => s.uuid === v.uuid))}
-            limited={v.diagnosis?.cause === "limit"}
-          />
-          <RecentLoad volume={v.name} only={["IOPS", "Latency"]} />
-        </>
-      )}
+      {!v.trash && v.state !== "importing" && <PresentLoad volume={v.name} />}
       <div class="columns filled">
         <Hosts volume={v} />
         <Card title="Space">

@@ -21,6 +21,7 @@ import {
 } from "../fleet";
 import { isAdmin, mayChange } from "../form";
 import { bytes, compact, count, duration, number, sentence } from "../format";
+import { Latency } from "../load";
 import { ImportImage } from "../images";
 import { VolumeStatus } from "../problems";
 import { Schedules } from "../schedules";
@@ -111,7 +112,7 @@ export const VolumeTable = ({
         Lacks: !!showCoverage && ((v) => v.lacks?.join(", ")),
         IOPS: !showCoverage && reported((v) => v.load && compact(iops(v.load))),
         Throughput: !showCoverage && reported((v) => v.load && `${bytes(throughput(v.load))}/s`),
-        Latency: !showCoverage && reported((v) => v.load && duration(v.load.latency_seconds)),
+        Latency: !showCoverage && reported((v) => v.load && <Latency load={v.load} />),
         Size: (v) => bytes(v.size_bytes),
         Stored: reported((v) => bytes(v.stored_bytes)),
         Lag: reported(
