@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/isergate/isergate/gateway/api"
 )
 
 // demoUser is an ordinary user with an empty working directory, and no program in PATH.
@@ -140,6 +142,7 @@ func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 				if victim := "/proc/" + submatches(`kill -9 (\d+)`, out)[0] + "/cmdline"; !slices.Contains(before, victim) || !gone(victim) {
 					t.Errorf("%s was no node, or still runs", victim)
 				}
+				chartsShowPause(t, filepath.Join(u.dir, "isergate-demo/site/node1/api.sock"))
 			case "revert":
 				mentions(t, out, "2048 blocks now read back wrong")
 			default:
@@ -157,6 +160,22 @@ func TestDemoStepsTwiceAsAnOrdinaryUser(t *testing.T) {
 			t.Fatalf("after Ctrl-C: exit %d, files %v, processes %v", code, files, u.nodes())
 		}
 		mentions(t, u.types(steps[0], exitFailed), "no demo is running")
+	}
+}
+
+// chartsShowPause requires that the node which serves the dashboard has timed a failover.
+func chartsShowPause(t *testing.T, socket string) {
+	t.Helper()
+	client, err := api.NewClient("unix:"+socket, api.ClientOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var charts api.RecentCharts
+	if !poll(time.Minute, func() bool {
+		charts, err = client.RecentCharts(t.Context(), "db")
+		return slices.ContainsFunc(charts.Points, func(p api.RecentPoint) bool { return p.LongestWaitSeconds >= 0.5 })
+	}) {
+		t.Errorf("the charts do not show the pause: %+v, %v", charts.Points, err)
 	}
 }
 
