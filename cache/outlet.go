@@ -46,9 +46,14 @@ type roomShare struct{ main, small int64 }
 
 // tryRoom takes a read's share, unless the read has to wait for it.
 func (o *outlet) tryRoom(held *roomShare, share, bytes int64) bool {
-	switch {
-	case o.room.tryAcquire(share):
-		held.main = share
+	switch main := min(share, roomParts); {
+	case o.room.tryAcquire(main):
+		held.main = main
+		if share > main && !o.smallRoom.tryAcquire(share-main) {
+			o.leaveRoom(held)
+			return false
+		}
+		held.small = share - main
 	case bytes <= fair.SmallReadBytes && o.smallRoom.tryAcquire(share):
 		held.small = share
 	default:
