@@ -78,7 +78,7 @@ type evidence struct {
 
 type service struct {
 	path path
-	at   time.Time
+	at   time.Time // the end of the step
 }
 
 // waits follows all flows. The zero value is ready.
@@ -133,8 +133,8 @@ func (w *waits) gather(now time.Time, steps []*step) map[flowKey]evidence {
 			key, through := flowKey{disk{c.Volume, c.Snapshot, c.Initiator}, c.Kind}, path{s.node, c.Session}
 			e, waited := found[key], max(c.Waiting.Longest, c.LongestDeferred)
 			stuck, last := waited >= latency.Slow, w.served[key.disk]
-			switch abandoned := last.path != through && now.Sub(last.at) < waited; {
-			case stuck && abandoned: // the host has gone on by another path
+			switch abandoned := last.path != through && now.Sub(last.at) <= waited-Step; {
+			case stuck && abandoned: // since it arrived, the host has gone on by another path
 			case stuck, c.Deferred > 0 && c.Served == 0:
 				e.blocked, e.waited = true, max(e.waited, waited)
 				e.inTransfer = e.inTransfer || c.WaitingInTransfer > 0

@@ -65,6 +65,12 @@ func TestWaits(t *testing.T) {
 			x.WaitingInTransfer = 1
 			return step{Commands: []Commands{reads(1, x)}, Volumes: bucket(true)}
 		}, 20 * time.Second, api.CauseHostLink},
+		{"a host that changed paths just before", func(age time.Duration) step {
+			if age == Step {
+				return step{Commands: []Commands{reads(2, latency.Commands{Served: 1})}}
+			}
+			return step{Commands: []Commands{reads(1, stuck(age-1500*time.Millisecond))}, Volumes: bucket(false)}
+		}, 22 * time.Second, api.CauseS3},
 		{"a host that has changed paths", func(age time.Duration) step {
 			s := step{Commands: []Commands{reads(1, stuck(age))}}
 			if age == 6*time.Second {
