@@ -78,6 +78,8 @@ func Diagnose(in Input) api.Diagnosis {
 		mean = time.Duration(max(limitedTime, c.sum(Time, Time+kinds)) / commands)
 		out.Cause, out.Remedy = api.CauseLimit, in.raiseLimit()
 		out.Text = fmt.Sprintf("Commands take at least %s, mainly waiting for the volume's rate limit.", spell(mean))
+	case in.Hosts.Wait.Length >= longWait && (!slow || f.cause == api.CauseOther): // the engine counts a wait when it ends
+		return in.waiting(in.Hosts.Wait)
 	case slow:
 		out.Cause, out.Remedy = f.cause, f.remedy
 		out.Text = fmt.Sprintf("%s take %s, mainly %s.", kindNames[kind], spell(mean), f.reason)

@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/cache/readcache"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/timing"
+	"github.com/isergate/isergate/internal/latency"
 )
 
 const ms, second = int64(time.Millisecond), int64(time.Second)
@@ -72,6 +73,10 @@ func TestDiagnose(t *testing.T) {
 		{"uncommitted reads", Counters{Count + Reads: 10, Time + Reads: second, ReplicationWait: second}, nil, api.CauseReplication, "Reads take 100 ms"},
 		{"a full journal", Counters{Count + Writes: 10, Time + Writes: second, BackpressureWait: second}, nil, api.CauseBackpressure, "room in the journal"},
 		{"a deep queue at a limit", Counters{Count + Reads: 3e4, Time + Reads: 90 * second, LimitWait: 29 * second}, nil, api.CauseLimit, "--max-bandwidth (now 1 MiB/s)"},
+		{"one large write at a limit", Counters{Count + Writes: 7, Time + Writes: 7 * ms}, func(in *Input) {
+			in.Hosts.Count[Writes], in.Hosts.Time[Writes] = 8, 13*second
+			in.Hosts.Wait = timing.Wait{Kind: latency.Write, Length: 13 * time.Second, Obstacle: timing.Obstacle{Cause: api.CauseLimit, Advancing: true}}
+		}, api.CauseLimit, "Writes have waited 13.0 s"},
 		{"a limit that rarely applies", Counters{Count + Reads: 3e4, Time + Reads: 300 * ms, LimitWait: 400 * ms}, nil, api.CauseNone, "Fast"},
 	} {
 		in := Input{
