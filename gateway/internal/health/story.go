@@ -12,6 +12,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/gateway/internal/paths"
 	"github.com/isergate/isergate/gateway/units"
 )
 
@@ -37,6 +38,8 @@ type story struct {
 	Ended    time.Time     `json:"ended,omitzero"` // zero while the problem is present
 	Calm     time.Duration `json:"calm_ns"`
 	Told     bool          `json:"told,omitempty"` // the closing event is out
+	// Hosts has those of all episodes, up to maxNamed. The opening event names only the first ones.
+	Hosts []string `json:"hosts,omitempty"`
 }
 
 // event is what a change of the stories has to emit once it is saved.
@@ -99,6 +102,7 @@ func continueStories(o *api.Overview, stories map[string]*story, problems []api.
 			s.Lasted, s.Since, s.Ended = s.Lasted+s.Ended.Sub(s.Since), began, time.Time{}
 			s.Episodes++
 		}
+		stories[p.ID].addHosts(p.Hosts)
 	}
 	for _, id := range slices.Sorted(maps.Keys(stories)) {
 		switch s := stories[id]; {
@@ -112,6 +116,14 @@ func continueStories(o *api.Overview, stories map[string]*story, problems []api.
 		}
 	}
 	return events
+}
+
+func (s *story) addHosts(hosts []string) {
+	for _, host := range hosts {
+		if i, found := slices.BinarySearch(s.Hosts, host); !found && len(s.Hosts) < maxNamed {
+			s.Hosts = slices.Insert(s.Hosts, i, host)
+		}
+	}
 }
 
 func onlyVolume(o *api.Overview, p *api.Problem) uuid.UUID {
@@ -136,6 +148,9 @@ func (s *story) closing(id string) event {
 	length := units.FormatDuration(max(s.Lasted+s.Ended.Sub(s.Since), time.Second).Round(time.Second))
 	if s.Episodes > 1 {
 		length += fmt.Sprintf(" in %d episodes", s.Episodes)
+	}
+	if len(s.Hosts) > 0 {
+		length += ", for " + paths.HostNames(s.Hosts)
 	}
 	return event{"info", "problem_closed", s.Volume, fmt.Sprintf("%s: %q ended at %s, and lasted %s", id, s.Title, s.Ended.UTC().Format(time.RFC3339), length)}
 }

@@ -48,3 +48,19 @@ func TestFlappingCannotFloodTheEvents(t *testing.T) {
 		}
 	}
 }
+
+func TestClosingEventNamesTheHostsOfAllEpisodes(t *testing.T) {
+	stories, now := map[string]*story{}, time.Unix(1e9, 0)
+	var events []event
+	for _, host := range []string{"web", "", "db", "", "", "", ""} {
+		var problems []api.Problem
+		if host != "" {
+			problems = []api.Problem{{ID: "p", Hosts: []string{host}}}
+		}
+		now = now.Add(4 * time.Second)
+		events = append(events, continueStories(&api.Overview{Time: now}, stories, problems)...)
+	}
+	if len(events) != 2 || !strings.HasSuffix(events[1].text, "8s in 2 episodes, for hosts db and web") {
+		t.Errorf("events %+v", events)
+	}
+}

@@ -217,7 +217,7 @@ func TestModesRefuseWhatTheyWouldIgnore(t *testing.T) {
 		"volume move db":                       "missing argument",
 		"volume import disk.raw db --cancel":   `"isergate volume import --cancel NAME"`,
 		"volume create a --size 1M --label a-": "use KEY=VALUE",
-		"host list --sort latency":             "use one of iops, throughput",
+		"host list --sort size":                "use one of iops, throughput, latency",
 	} {
 		s.Exits(clitest.ExitUsage, line, want)
 	}

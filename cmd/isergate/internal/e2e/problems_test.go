@@ -538,7 +538,9 @@ var problemCases = []struct {
 		g := s.plain()
 		reader := startReader(s.T, g, "reader", 0)
 		reader.path.holdBack(true, true)
-		return g, func() { g.run("problem", "acknowledge", "host_cut_off:network") }
+		return g, func() {
+			wantWords(s.T, g.run("problem", "acknowledge", "host_cut_off:network"), "absence of host", "reader")
+		}
 	}},
 	{code: api.ProblemSinglePath, notice: true, cause: func(s scene) (*gatewayProcess, func()) {
 		nodes := s.cluster()

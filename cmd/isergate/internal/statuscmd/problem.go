@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/doctor"
+	"github.com/isergate/isergate/gateway/units"
 )
 
 func ProblemCommand(c *cli.Env) *cobra.Command {
@@ -33,7 +34,7 @@ func ProblemCommand(c *cli.Env) *cobra.Command {
 	show.Flags().BoolVar(&details, "details", false, "add the underlying errors and every affected volume")
 	acknowledge := &cobra.Command{
 		Use: "acknowledge ID [VOLUME...]", Aliases: []string{"ack"}, Args: cobra.MinimumNArgs(1),
-		Short: "Close guard_lifted, or writes_lost or purge_suspended for all volumes or the named ones",
+		Short: "Close guard_lifted or host_cut_off, or writes_lost or purge_suspended for all volumes or the named ones",
 		RunE: c.Asks(func(ctx context.Context, node *api.Client, args []string) error {
 			seen := api.Problem{Volumes: args[1:]}
 			if len(args) == 1 {
@@ -54,6 +55,9 @@ func ProblemCommand(c *cli.Env) *cobra.Command {
 			}
 			if lifted {
 				return c.Done("Acknowledged. %s", seen.Summary)
+			}
+			if seen.Code == api.ProblemHostCutOff {
+				return c.Done("Acknowledged the absence of %s.", view.Printable(units.Names("host", seen.Hosts)))
 			}
 			if args[0] == string(api.ProblemPurgeSuspended) {
 				return c.Done("Resumed the purge of %s.", seen.DescribeVolumes())
