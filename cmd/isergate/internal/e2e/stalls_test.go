@@ -42,6 +42,7 @@ func (p *hostPath) Close() error                { p.closed.Store(true); return p
 // reader is a host that keeps reading the volume "crash".
 type reader struct {
 	path *hostPath
+	lun  *initiator.LUN
 	stop func()
 }
 
@@ -57,8 +58,7 @@ func startReader(t *testing.T, g *gatewayProcess, name string, depth int) *reade
 	if err != nil {
 		t.Fatal(err)
 	}
-	lun, err := session.OpenLUN(t.Context(), 0)
-	if err != nil {
+	if r.lun, err = session.OpenLUN(t.Context(), 0); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func startReader(t *testing.T, g *gatewayProcess, name string, depth int) *reade
 	for i := range depth {
 		reading.Go(func() {
 			for buffer := make([]byte, 1<<20); ctx.Err() == nil; time.Sleep(50 * time.Millisecond) {
-				_ = lun.Read(ctx, uint64(i%8)<<20/uint64(lun.BlockSize), buffer) // a host repeats it
+				_ = r.lun.Read(ctx, uint64(i%8)<<20/uint64(r.lun.BlockSize), buffer) // a host repeats it
 			}
 		})
 	}
@@ -92,18 +92,7 @@ func TestHostsTroubleIsReported(t *testing.T) {
 	c := startNodes(t, bucket, 3, nil, func(g *gatewayProcess) { s.prepare(g); g.env = server.Env() })
 	c.create()
 	c.all[0].writeNoise(8)
-	c.all[0].run("volume", "wait", "crash", "--level", "object")
-	time.Sleep(20 * time.Second) // until the replicas have dropped the data from their journals
-	for _, g := range c.all {
-		g.stop()
-	}
-	for _, g := range c.all {
-		g.lose("readcache")
-		g.launch()
-	}
-	for _, g := range c.all {
-		g.run("status", "--wait", "60s")
-	}
+	c.all[0].run("volume", "set", "crash", "--ack", "object", "--flush", "object")
 	c.inSync("crash", 3)
 	owner := c.owner("crash")
 	other := c.all[(slices.Index(c.all, owner)+1)%3]
@@ -124,12 +113,16 @@ func TestHostsTroubleIsReported(t *testing.T) {
 		c.until("the site is healthy", func() bool { return owner.try("status", "--check").code == exitOK })
 	}
 
-	proxy.Set(hangingDownloads)
-	began := time.Now()
-	r := startReader(t, other, "misses", 1)
-	expect(began, "volume_stalled:s3", "misses")
-	wantWords(t, other.run("volume", "show", "crash"), "Reads have waited", "for the bucket")
+	r := startReader(t, other, "writer", 0)
+	proxy.Set(faultproxy.Rule{Faults: []faultproxy.Fault{faultproxy.Hang}, Key: "/log/", Hold: time.Minute})
+	written := make(chan error, 1)
+	go func() { written <- r.lun.Write(t.Context(), 0, make([]byte, 4096), false) }()
+	expect(time.Now(), "volume_stalled:s3", "writer")
+	wantWords(t, other.run("volume", "show", "crash"), "Writes have waited", "for the bucket")
 	proxy.Set()
+	if err := <-written; err != nil {
+		t.Fatal(err)
+	}
 	r.stop()
 	healthy()
 
