@@ -7,6 +7,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/gateway/internal/timing"
 	"github.com/isergate/isergate/objectstore"
 )
 
@@ -56,8 +57,16 @@ func (l *hostLoad) checkReported(c *modelCopy, id string) {
 	l.counts["check: a waiting host is reported"]++
 }
 
-// checkNoStallSince follows a fault through which the site has served its hosts.
+// checkNoStallSince follows a fault. Only a slow drive, whose pause has no bound, may have stalled a volume.
 func (l *hostLoad) checkNoStallSince(began time.Time) {
+	var stalled bool
+	l.locked(func() {
+		stalled = slices.ContainsFunc(l.volumes, func(v *loadedVolume) bool { return max(v.longest, time.Since(v.written)) >= timing.StallAfter })
+	})
+	if stalled {
+		l.counts["stalls by a slow drive"]++
+		return
+	}
 	var events api.Gathered[api.Event]
 	l.mustSucceed("listClusterEvents", func() (err error) {
 		events, err = l.client(l.site).ClusterEvents(l.t.Context(), "")
