@@ -3,7 +3,7 @@ package connect
 
 import (
 	"cmp"
-	_ "embed"
+	"embed"
 	"fmt"
 	"net"
 	"regexp"
@@ -25,8 +25,8 @@ type Host struct {
 	NAAs      []string // of the target's LUNs
 }
 
-//go:embed hosts.tmpl
-var source string
+//go:embed hosts*.tmpl
+var hostFiles embed.FS
 
 var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"sh": shell, "ps": powerShell, "xml": template.HTMLEscapeString,
@@ -34,7 +34,7 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 	"qemu":      strings.NewReplacer(",", ",,").Replace,
 	"host":      func(address string) (host string, err error) { host, _, err = net.SplitHostPort(address); return },
 	"port":      func(address string) (port string, err error) { _, port, err = net.SplitHostPort(address); return },
-}).Parse(source))
+}).ParseFS(hostFiles, "*.tmpl"))
 
 // Text returns the commands for one of api.ConnectKinds.
 func Text(kind string, h Host) (string, error) {
