@@ -23,6 +23,7 @@ type Host struct {
 	Portals   []string // HOST:PORT; at least one
 	Fabrics   []string // of the first portal, for iSER; nil if unknown
 	NAAs      []string // of the target's LUNs
+	Floating  string   // HOST:PORT that moves to a working node; empty if the site has none
 }
 
 //go:embed hosts*.tmpl
@@ -38,7 +39,11 @@ var templates = template.Must(template.New("").Funcs(template.FuncMap{
 
 // Text returns the commands for one of api.ConnectKinds.
 func Text(kind string, h Host) (string, error) {
-	host, _, _ := net.SplitHostPort(h.Portals[0])
+	portal := h.Portals[0]
+	if kind == "qemu" || kind == "libvirt" { // QEMU's initiator has no multipath
+		portal = cmp.Or(h.Floating, portal)
+	}
+	host, _, _ := net.SplitHostPort(portal)
 	var b strings.Builder
 	data := struct {
 		Host
@@ -46,7 +51,7 @@ func Text(kind string, h Host) (string, error) {
 		Adapter      string
 		IWARP        bool
 		Loopback     bool
-	}{h, kind, h.Portals[0], cmp.Or(strings.Join(h.Fabrics, " or "), "RDMA"), h.Fabrics == nil || slices.Contains(h.Fabrics, "iWARP"), net.ParseIP(host).IsLoopback()}
+	}{h, kind, portal, cmp.Or(strings.Join(h.Fabrics, " or "), "RDMA"), h.Fabrics == nil || slices.Contains(h.Fabrics, "iWARP"), net.ParseIP(host).IsLoopback()}
 	err := cmp.Or(templates.ExecuteTemplate(&b, "notes", data), templates.ExecuteTemplate(&b, kind, data))
 	return strings.TrimSpace(b.String()) + "\n", err
 }

@@ -14,7 +14,7 @@ import (
 func TestNamesStayText(t *testing.T) {
 	const user = `a'$(exit)"<b>,;’`
 	acl := api.ACL{Initiator: "iqn.x", CHAPUser: user, MutualUser: "m"}
-	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}, nil, []string{"6a"}}
+	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}, nil, []string{"6a"}, ""}
 	escaped := map[string]string{"qemu": `a'$(exit)"<b>,,;’`, "libvirt": "a&#39;$(exit)&#34;&lt;b&gt;,;’", "windows": `'a''$(exit)"<b>,;’’'`}
 	for _, kind := range api.ConnectKinds() {
 		text, err := Text(kind, h)
@@ -45,6 +45,21 @@ func TestUnusedPortalsAreNoted(t *testing.T) {
 		text, err := Text(kind, Host{Portals: []string{"first:3260", "second:3260"}})
 		if err != nil || strings.Contains(text, "no failover") == strings.Contains(text, "second") {
 			t.Errorf("%s: %v: want either both portals or the note in:\n%s", kind, err, text)
+		}
+	}
+}
+
+// Other initiators keep the nodes' own portals, because a redirect would cost them their reservations.
+func TestOnlyQEMUUsesTheFloatingAddress(t *testing.T) {
+	h := Host{Target: api.Target{LUNs: []api.LUN{{Volume: "v"}}}, Portals: []string{"first:3260", "second:3260"}, Floating: "vip.example:3261"}
+	for _, kind := range api.ConnectKinds() {
+		text, err := Text(kind, h)
+		want := kind == "qemu" || kind == "libvirt"
+		if err != nil || strings.Contains(text, "vip.example") != want {
+			t.Errorf("%s: %v: the floating address should appear: %v\n%s", kind, err, want, text)
+		}
+		if want && strings.Contains(text, "no failover") {
+			t.Errorf("%s: the commands deny the failover:\n%s", kind, text)
 		}
 	}
 }

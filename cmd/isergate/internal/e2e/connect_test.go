@@ -27,6 +27,21 @@ func TestConnectCommandsWork(t *testing.T) {
 	g.fails(exitUsage, "use one of linux,", "target", "connect", target, "--for", "vms")
 }
 
+func TestConnectNamesTheFloatingAddress(t *testing.T) {
+	t.Parallel()
+	for options, want := range map[string]string{
+		",redirect=owner,advertise=192.0.2.9:3261":                "file.portal=192.0.2.9:3261,",
+		",redirect=owner,advertise=192.0.2.9:3261,transport=iser": "This host has no failover",
+		",redirect=owner":           "This host has no failover",
+		",advertise=192.0.2.9:3261": "This host has no failover",
+	} {
+		g := newGateway(t, "--portal", freeAddress(t)+options).start()
+		g.run("host", "add", "kvm1", hypervisor)
+		g.run("volume", "create", "v", "--size", "8M", "--host", "kvm1")
+		mentions(t, g.run("host", "connect", "kvm1", "--for", "qemu"), want)
+	}
+}
+
 // printedCommands logs in with the output of "target connect".
 func (l *linux) printedCommands(transport string) {
 	kind := map[string]string{"tcp": "linux", "iser": "linux-iser"}[transport]

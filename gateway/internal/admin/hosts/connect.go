@@ -28,7 +28,7 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 	if err != nil {
 		return out, err
 	}
-	h := connect.Host{Target: a.describeTarget(state, t, 0)}
+	h := connect.Host{Target: a.describeTarget(state, t, 0), Floating: floatingAddress(a.opt.Frontend.Portals())}
 	for _, lun := range t.LUNs {
 		if lun.IsSnapshot() {
 			h.NAAs = append(h.NAAs, rules.SnapshotNAA(lun))
@@ -63,6 +63,17 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 	}
 	out.Text, err = connect.Text(out.Kind, h)
 	return out, err
+}
+
+// floatingAddress returns the address that a redirecting portal advertises for TCP, or "". The
+// administrator moves that address between the nodes, as deploy/keepalived does.
+func floatingAddress(portals []api.Portal) string {
+	for _, p := range portals {
+		if p.Redirect != "" && p.Advertise != "" && p.Transport != config.TransportISER {
+			return p.Advertise
+		}
+	}
+	return ""
 }
 
 // portalsFor returns this node's portals that serve a transport, and then those of the other nodes.
