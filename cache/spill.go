@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// spillAfter is how long a volume with no known fault may hold up a nearly full journal, unless the
-	// records of other nodes crowd it.
+	// spillAfter is how long a volume with no known fault may hold up a nearly full journal. At full
+	// speed the journal is always nearly full, and an upload frees it for much less than a spill costs.
 	spillAfter = 500 * time.Millisecond
 	// spillWait is how long another node's record waits for a segment to be spilled. A refusal is sure
 	// to cost a copy, whereas the owner gives a slow replica at least 3 s.
@@ -167,7 +167,7 @@ func (s *spiller) decide(gen uint64, held []holder, nearlyFull bool) (release bo
 		return false, errHeld
 	case !starves:
 		return false, s.name(worst, nil)
-	case patient && waited < spillAfter && s.named == nil && !s.crowdedWithin(spillAfter):
+	case patient && waited < spillAfter && s.named == nil:
 		for _, h := range blockers {
 			if h.v != nil {
 				h.v.destage.Wake() // it may only be waiting for more records

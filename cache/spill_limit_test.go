@@ -54,6 +54,25 @@ func TestReplicaHoldsMoreThanItsJournal(t *testing.T) {
 	})
 }
 
+// Writers at full speed keep a healthy site's journals crowded, and spills would halve their rate.
+func TestCrowdedReplicaGivesUploadsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newLagRig(t, formatLevel4)
+		_, f := r.replicate(0)
+		for used, capacity := r.e.journal.Usage(); used <= capacity/6*5; used, _ = r.e.journal.Usage() {
+			succeed(t, f.receiveDirty(t.Context(), 1, time.Millisecond))
+		}
+		time.Sleep(400 * time.Millisecond)
+		if n := r.e.journal.SpillBytes(); n > 0 {
+			t.Errorf("%d bytes were spilled before an upload could end", n)
+		}
+		time.Sleep(time.Second)
+		if r.e.journal.SpillBytes() == 0 {
+			t.Error("nothing was spilled, although no upload came")
+		}
+	})
+}
+
 func TestReplicaWaitsForASlowSpill(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLagRig(t, formatLevel4)

@@ -698,8 +698,8 @@ func (s *Badger) Close() error {
 	return nil
 }
 
-// closeDB stops waiting once the directory cannot be written, because Badger would repeat its last
-// flush for ever. That flush holds nothing that its log lacks.
+// closeDB closes the database, or gives up if its directory cannot be written, because Badger would
+// retry its last flush for ever. No data is lost, because the next start replays Badger's log.
 func closeDB(db *badger.DB, dir string) (abandoned bool, _ error) {
 	closed := make(chan error, 1)
 	go func() { closed <- db.Close() }()
