@@ -13,6 +13,7 @@ const (
 	formatLevel5 = 5
 	formatLevel6 = 6
 	formatLevel8 = 8
+	formatLevel9 = 9
 )
 
 // FormatLevel returns the level of the stored formats that the engine may write.
@@ -34,8 +35,8 @@ func (e *Engine) RaiseFormatLevel(level int) error {
 }
 
 func checkFormatLevel(level int) error {
-	if level < volumelog.Format2 || level > formatLevel8 {
-		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel8)
+	if level < volumelog.Format2 || level > formatLevel9 {
+		return fmt.Errorf("format level %d: this version supports %d to %d", level, volumelog.Format2, formatLevel9)
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func TestCompressionWaitsForTheFormatLevel(t *testing.T) {
 		if h := r.upload(0, markedData(n)); h.Format != 0 || h.ObjectBytes() < n {
 			t.Errorf("at level 2: format %d, %d bytes", h.Format, h.ObjectBytes())
 		}
-		if r.e.RaiseFormatLevel(formatLevel8+1) == nil {
+		if r.e.RaiseFormatLevel(formatLevel9+1) == nil {
 			t.Error("an unknown level was accepted")
 		}
 		succeed(t, r.e.RaiseFormatLevel(volumelog.Format3))

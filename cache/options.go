@@ -51,7 +51,7 @@ type Options struct {
 	Scrub      ScrubOptions
 	Mirrors    Mirrors // may be nil
 
-	// FormatLevel selects the stored formats: 2, the default, to 8. See Engine.RaiseFormatLevel.
+	// FormatLevel selects the stored formats: 2, the default, to 9. See Engine.RaiseFormatLevel.
 	FormatLevel int
 	// MasterKeys wraps the data keys of encrypted volumes. Its keys may change at any time.
 	MasterKeys *volumelog.KeyRing

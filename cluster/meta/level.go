@@ -24,13 +24,15 @@ const (
 	LevelFormat7 = 7
 	// LevelFormat8 adds the formats listed for level 8, under the same rule.
 	LevelFormat8 = 8
+	// LevelFormat9 adds the formats listed for level 9, under the same rule.
+	LevelFormat9 = 9
 	// Level is the feature level of the second release. A released constant cannot change, so use
 	// SupportedLevel for that of this program.
 	Level = LevelFormat3
 )
 
 // SupportedLevel returns the feature level of this program.
-func SupportedLevel() uint8 { return LevelFormat8 }
+func SupportedLevel() uint8 { return LevelFormat9 }
 
 // NodesBelow returns the addresses of the members, online or not, that lack a feature level.
 func (s *State) NodesBelow(level uint8) (addresses []string) {

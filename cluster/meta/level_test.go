@@ -52,7 +52,7 @@ func TestLevel4AddsAField(t *testing.T) {
 		n.Knows = SupportedLevel()
 		Put(&s.Nodes, &n)
 	})
-	for _, level := range []uint8{LevelFormat3, LevelFormat4, LevelFormat5, LevelFormat6, LevelFormat7, LevelFormat8} {
+	for _, level := range []uint8{LevelFormat3, LevelFormat4, LevelFormat5, LevelFormat6, LevelFormat7, LevelFormat8, LevelFormat9} {
 		next := r.m.State().Draft()
 		next.Level = level
 		u, err := r.m.State().Diff(next)
@@ -63,7 +63,8 @@ func TestLevel4AddsAField(t *testing.T) {
 				bytes.Contains(text, []byte(`"format5"`)) != (level >= LevelFormat5) ||
 				bytes.Contains(text, []byte(`"format6"`)) != (level >= LevelFormat6) ||
 				bytes.Contains(text, []byte(`"format7"`)) != (level >= LevelFormat7) ||
-				bytes.Contains(text, []byte(`"format8"`)) != (level >= LevelFormat8) {
+				bytes.Contains(text, []byte(`"format8"`)) != (level >= LevelFormat8) ||
+				bytes.Contains(text, []byte(`"format9"`)) != (level >= LevelFormat9) {
 				t.Errorf("at level %d: %s, %v", level, text, err)
 			}
 		}

@@ -29,6 +29,8 @@ type State struct {
 	Format7 bool `json:"format7,omitempty"`
 	// Format8 is set from LevelFormat8 on, and stops the sixth release.
 	Format8 bool `json:"format8,omitempty"`
+	// Format9 is set from LevelFormat9 on, and stops the seventh release.
+	Format9 bool `json:"format9,omitempty"`
 
 	Nodes          []*Node          `json:"nodes"`
 	Leases         []*Lease         `json:"leases"`

@@ -33,6 +33,8 @@ type Update struct {
 	Format7 bool `json:"format7,omitempty"`
 	// Format8 does the same for LevelFormat8.
 	Format8 bool `json:"format8,omitempty"`
+	// Format9 does the same for LevelFormat9.
+	Format9 bool `json:"format9,omitempty"`
 }
 
 // Owned is a volume in an epoch.
@@ -71,6 +73,7 @@ func (s *State) Diff(next *State) (*Update, error) {
 	if next.Level > s.Level {
 		u.Level, u.Format4, u.Format5 = next.Level, next.Level >= LevelFormat4, next.Level >= LevelFormat5
 		u.Format6, u.Format7, u.Format8 = next.Level >= LevelFormat6, next.Level >= LevelFormat7, next.Level >= LevelFormat8
+		u.Format9 = next.Level >= LevelFormat9
 	}
 	if u.Level == 0 && len(u.Nodes)+len(u.Authorities)+len(u.Tokens)+len(u.Volumes)+len(u.Reservations)+len(u.Targets)+len(u.Buckets)+len(u.Settings)+len(u.LUNHistories) == 0 {
 		return nil, nil
@@ -118,7 +121,7 @@ func (s *State) update(old *State, u *Update, index uint64) error {
 	}
 	s.Level = max(s.Level, u.Level)
 	s.Format4, s.Format5, s.Format6 = s.Level >= LevelFormat4, s.Level >= LevelFormat5, s.Level >= LevelFormat6
-	s.Format7, s.Format8 = s.Level >= LevelFormat7, s.Level >= LevelFormat8
+	s.Format7, s.Format8, s.Format9 = s.Level >= LevelFormat7, s.Level >= LevelFormat8, s.Level >= LevelFormat9
 	if s.editsHold(u) {
 		return nil
 	}

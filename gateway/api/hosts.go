@@ -21,17 +21,29 @@ type HostService interface {
 	ConnectHost(ctx context.Context, host string, r ConnectHost) (HostScript, error)
 }
 
-// HostChanger is implemented by a Service that stores the transports of hosts. That needs format level 8.
+// HostChanger is implemented by a Service that stores the transports and kinds of hosts. A transport
+// needs format level 8, and a kind level 9.
 type HostChanger interface {
-	// ChangeHost sets the transport of a host that has a name or attachments. The host's sessions stay
-	// as they are.
+	// ChangeHost sets the transport of a host that has a name or attachments, or the kind of one that
+	// has a name. The host's sessions stay as they are.
 	ChangeHost(ctx context.Context, host string, r ChangeHost) (Host, error)
 }
 
-// ChangeHost gives a host's new settings.
+// ChangeHost gives a host's new settings. An empty one stays as it is.
 type ChangeHost struct {
-	Transport string `json:"transport"` // tcp, iser or NoTransport
+	Transport string `json:"transport"`      // tcp, iser or NoTransport
+	Kind      string `json:"kind,omitempty"` // one of HostKinds, or NoKind
 }
+
+// HostKinds returns the kinds that a named host can have. The first is the default. A host of the kind
+// libvirt-multipath logs in like the default one, and gives its disks to guests. On those of the kinds
+// libvirt and qemu, each guest's QEMU logs in.
+func HostKinds() []string {
+	return []string{"multipath", "libvirt-multipath", "libvirt", "qemu", "linux", "esxi", "windows"}
+}
+
+// NoKind is the ChangeHost.Kind that removes the stated one.
+const NoKind = "none"
 
 // NoTransport is the ChangeHost.Transport that removes the stated one.
 const NoTransport = "none"
@@ -47,6 +59,10 @@ type Host struct {
 	Load  HostLoad   `json:"load,omitzero"` // of all its sessions
 	// Transport is the one that the host is meant to use: tcp or iser. It is empty if none is stated.
 	Transport string `json:"transport,omitempty"`
+	// Kind is one of HostKinds. It is empty if none is stated, and the host's steps then follow ConnectedAs.
+	Kind string `json:"kind,omitempty"`
+	// ConnectedAs is the kind of the commands that ConnectHost last returned, unless that was the default.
+	ConnectedAs string `json:"connected_as,omitempty"`
 }
 
 // AddHost gives the initiator of a host.
@@ -58,15 +74,22 @@ type AddHost struct {
 	// Transport is tcp or iser, and needs format level 8. If it is empty, the host keeps its own. A
 	// repetition with another transport is refused.
 	Transport string `json:"transport,omitempty"`
+	// Kind is one of HostKinds, and needs format level 9. It follows the rules of Transport.
+	Kind string `json:"kind,omitempty"`
 }
 
 // ConnectHost asks for a HostScript.
 type ConnectHost struct {
-	// Kind is one of ConnectKinds. The default, multipath, is a complete script for Linux.
+	// Kind is one of ConnectKinds or HostKinds. The default is the host's stated kind, or else
+	// multipath, which is a complete script for Linux.
 	Kind string `json:"kind,omitempty"`
 	// Transport is tcp or iser. From format level 8, it is stored as the host's transport. If it is
 	// empty, the commands are for the stored one.
 	Transport string `json:"transport,omitempty"`
+	// Volume asks only for what a hypervisor's guest needs to use this disk: libvirt's XML, or QEMU's options.
+	Volume string `json:"volume,omitempty"`
+	// Device is the name of that disk in the XML. The default is vda.
+	Device string `json:"device,omitempty"`
 }
 
 // HostScript is what to run on a host.
@@ -82,6 +105,7 @@ type ExportedHost struct {
 	Name      string `json:"name"`
 	Initiator string `json:"initiator"`
 	Transport string `json:"transport,omitempty"`
+	Kind      string `json:"kind,omitempty"`
 }
 
 // TransportName returns the spelling of a transport in a sentence: iSER or TCP.

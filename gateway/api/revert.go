@@ -13,7 +13,7 @@ const UndoSnapshotPrefix = "before-revert-"
 type Reverter interface {
 	// RevertVolume takes a snapshot of a volume, and then replaces its content. Everything else
 	// about the volume stays. It fails with ReasonVolumeInUse while a host is logged in to one of
-	// the volume's targets. It can be repeated, and needs format level 6.
+	// the volume's targets, except for QEMU guests that use other disks. It can be repeated, and needs format level 6.
 	RevertVolume(ctx context.Context, volume string, r RevertVolume) (Reverted, error)
 }
 
@@ -23,6 +23,10 @@ type RevertVolume struct {
 	Snapshot string     `json:"snapshot,omitempty"`
 	// IgnoreOffline proceeds although a node does not answer, so that its hosts are unknown.
 	IgnoreOffline bool `json:"ignore_offline,omitempty"`
+	// Released says that the volume's named hosts no longer use it, so they may stay logged in for their
+	// other disks. The revert is still refused if the volume is written within ten seconds of its
+	// last write, or a QEMU guest has it open. It needs format level 9.
+	Released bool `json:"released,omitempty"`
 }
 
 // Reverted is the result of a revert.

@@ -132,8 +132,7 @@ func (a *Agreed) Import(from State, epochs map[uuid.UUID]uint64) error {
 		}
 		for _, h := range from.Hosts {
 			if next.Host(h.Name) == nil && next.HostName(h.Initiator) == "" {
-				h.Transport = next.storable(h.Transport)
-				next.SetHost(h)
+				next.SetHost(next.storableHost(h))
 			}
 		}
 		next.importLUNHistories(&from)

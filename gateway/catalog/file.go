@@ -28,7 +28,7 @@ import (
 //
 // version, length and crc32c are decimal, decimal and eight hexadecimal digits; the
 // checksum (Castagnoli) covers "version SP length LF" and the JSON. The version says what a program
-// must know to read the JSON: 13 at format level 8, 12 at level 7, and so on to 8 at level 3,
+// must know to read the JSON: 14 at format level 9, 13 at level 8, and so on to 8 at level 3,
 // else 7 with labels or API tokens, else 6 if a volume is pinned, else 5 during a CHAP rotation,
 // else 4 if the first release refuses its names or number of targets, else 3
 // if a volume has a cache notice, else 2 if there are reservations, else 1.
@@ -52,6 +52,7 @@ const (
 	withFormat6    = 11
 	withFormat7    = 12
 	withFormat8    = 13
+	withFormat9    = 14
 	maxFile        = 64 << 20
 	maxHeader      = 128
 	fileName       = "catalog"
@@ -75,7 +76,10 @@ func sealSum(version int, sum uint32, length int) uint32 {
 }
 
 func versionOf(s State) int {
-	if s.Level >= meta.LevelFormat8 || s.hasTransports() { // a joining node has no level
+	if s.Level >= meta.LevelFormat9 || s.hasHostKinds() { // a joining node has no level
+		return withFormat9
+	}
+	if s.Level >= meta.LevelFormat8 || s.hasTransports() {
 		return withFormat8
 	}
 	if s.Level >= meta.LevelFormat7 || s.Settings.Revision > 0 {
@@ -156,8 +160,8 @@ func Decode(text []byte) (State, error) {
 	if err != nil {
 		return corrupt("version %q", fields[1])
 	}
-	if number < version || number > withFormat8 {
-		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat8)
+	if number < version || number > withFormat9 {
+		return State{}, fmt.Errorf("%w: %d, this program supports %d to %d: use the program that wrote it, or a newer one", ErrVersion, number, version, withFormat9)
 	}
 	if len(fields) != 4 {
 		return corrupt("header has %d fields", len(fields))

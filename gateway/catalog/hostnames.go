@@ -16,6 +16,10 @@ type Host struct {
 	Initiator string `json:"initiator"`
 	// Transport is the one that the host is meant to use, or empty. It needs format level 8.
 	Transport string `json:"transport,omitempty"`
+	// Kind is the one that an administrator has stated. Without one, ConnectedAs is the kind of the
+	// commands that were last printed for the host, unless that was the default. Both need format level 9.
+	Kind        string `json:"kind,omitempty"`
+	ConnectedAs string `json:"connected_as,omitempty"`
 }
 
 // CheckHostName validates a host's name. No valid name is also an initiator name.
@@ -50,6 +54,19 @@ func (s *State) SetHost(h Host) {
 func (s *State) hasTransports() bool {
 	return slices.ContainsFunc(s.Hosts, func(h Host) bool { return h.Transport != "" }) ||
 		slices.ContainsFunc(s.Targets, func(t Target) bool { return t.Transport != "" })
+}
+
+func (s *State) hasHostKinds() bool {
+	return slices.ContainsFunc(s.Hosts, func(h Host) bool { return h.Kind != "" || h.ConnectedAs != "" })
+}
+
+// storableHost returns a host without the fields that the format level cannot store.
+func (s *State) storableHost(h Host) Host {
+	if s.Level < meta.LevelFormat9 {
+		h.Kind, h.ConnectedAs = "", ""
+	}
+	h.Transport = s.storable(h.Transport)
+	return h
 }
 
 // storable returns a transport, or "" if the format level cannot store one.

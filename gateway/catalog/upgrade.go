@@ -49,6 +49,11 @@ func (s *State) RequireLevel8(feature string) error {
 	return s.requireLevel(meta.LevelFormat8, feature)
 }
 
+// RequireLevel9 returns ErrUpgrade, naming the feature, below format level 9.
+func (s *State) RequireLevel9(feature string) error {
+	return s.requireLevel(meta.LevelFormat9, feature)
+}
+
 func (s *State) requireLevel(level uint8, feature string) error {
 	if s.Level >= level {
 		return nil

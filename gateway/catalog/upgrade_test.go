@@ -72,6 +72,7 @@ func TestFileVersionFollowsLevel(t *testing.T) {
 		meta.LevelFormat3: "isergate-catalog 8 ", meta.LevelFormat4: "isergate-catalog 9 ",
 		meta.LevelFormat5: "isergate-catalog 10 ", meta.LevelFormat6: "isergate-catalog 11 ",
 		meta.LevelFormat7: "isergate-catalog 12 ", meta.LevelFormat8: "isergate-catalog 13 ",
+		meta.LevelFormat9: "isergate-catalog 14 ",
 	} {
 		s := sample()
 		s.Level = level

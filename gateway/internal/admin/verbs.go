@@ -49,6 +49,7 @@ type (
 		api.HostChanger
 		api.HostService
 		api.InitiatorService
+		api.StepService
 		api.Unmapper
 		Targets(context.Context) ([]api.Target, error)
 		Target(ctx context.Context, name string) (api.Target, error)

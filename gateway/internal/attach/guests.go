@@ -43,11 +43,14 @@ func (t *Tracker) AddGuestLUNs(sessions []api.Session) {
 	}
 }
 
+// IsGuest reports whether a session's initiator logs in once for each disk.
+func IsGuest(s *api.Session) bool { return sessionPort(s).transient() }
+
 // GuestMayUse reports whether one of the sessions belongs to a guest that may have a LUN open. That
 // includes a guest that has used no LUN since it reconnected.
 func GuestMayUse(sessions []api.Session, at catalog.LUNAddress) bool {
 	return slices.ContainsFunc(sessions, func(s api.Session) bool {
-		guest := s.Target == at.Target && sessionPort(&s).transient()
+		guest := s.Target == at.Target && IsGuest(&s)
 		return guest && (len(s.GuestLUNs) == 0 || slices.Contains(s.GuestLUNs, at.Number))
 	})
 }

@@ -14,12 +14,15 @@ import (
 func TestNamesStayText(t *testing.T) {
 	const user = `a'$(exit)"<b>,;’`
 	acl := api.ACL{Initiator: "iqn.x", CHAPUser: user, MutualUser: "m"}
-	h := Host{api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, acl, acl.Initiator, []string{"[::1]:3260", "b:3261"}, nil, []string{"6a"}, ""}
+	h := Host{
+		Target: api.Target{Name: "iqn.2026-11.com.example:t", LUNs: []api.LUN{{Number: 1, Volume: "v"}}}, ACL: acl, Initiator: acl.Initiator,
+		Portals: []string{"[::1]:3260", "b:3261"}, Disks: []api.Attachment{{LUN: 1, Volume: "v", NAA: "6a"}},
+	}
 	escaped := map[string]string{"qemu": `a'$(exit)"<b>,,;’`, "libvirt": "a&#39;$(exit)&#34;&lt;b&gt;,;’", "windows": `'a''$(exit)"<b>,;’’'`}
 	for _, kind := range api.ConnectKinds() {
 		text, err := Text(kind, h)
 		if err == nil && kind != "windows" {
-			stubs := `for p in iscsiadm modprobe multipathd multipath udevadm qemu-img esxcli; do eval "$p() { echo \"\$@\"; }"; done; virsh() { cat; }` + "\n"
+			stubs := `for p in iscsiadm modprobe multipathd multipath udevadm qemu-img esxcli; do eval "$p() { echo \"\$@\"; }"; done; virsh() { cat; }; DOMAIN=vm` + "\n"
 			cmd := exec.Command("bash", "-ec", stubs+strings.ReplaceAll(text, "/etc/", "etc/"))
 			cmd.Dir = t.TempDir()
 			var out []byte
@@ -51,7 +54,7 @@ func TestUnusedPortalsAreNoted(t *testing.T) {
 
 // Other initiators keep the nodes' own portals, because a redirect would cost them their reservations.
 func TestOnlyQEMUUsesTheFloatingAddress(t *testing.T) {
-	h := Host{Target: api.Target{LUNs: []api.LUN{{Volume: "v"}}}, Portals: []string{"first:3260", "second:3260"}, Floating: "vip.example:3261"}
+	h := Host{Disks: []api.Attachment{{Volume: "v"}}, Portals: []string{"first:3260", "second:3260"}, Floating: "vip.example:3261"}
 	for _, kind := range api.ConnectKinds() {
 		text, err := Text(kind, h)
 		want := kind == "qemu" || kind == "libvirt"

@@ -19,6 +19,8 @@ type Setup struct {
 	Transport string
 	Paths     []api.Path // of all transports
 	Logins    []Login
+	// Guests means that the disks belong to libvirt's guests.
+	Guests bool
 }
 
 // Portals returns the addresses that serve a transport.
@@ -102,6 +104,7 @@ var scripts = template.Must(template.Must(templates.Clone()).Funcs(template.Func
 	"pingInterval": func() int { return pingInterval },
 	"pingTimeout":  func() int { return pingTimeout },
 	"failTimeout":  func() int { return failTimeout },
+	"serialLength": func() int { return serialLength },
 	"mountOptions": func() string { return api.MountOptions },
 }).ParseFS(scriptFiles, "*.tmpl"))
 

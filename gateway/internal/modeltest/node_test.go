@@ -19,7 +19,7 @@ import (
 )
 
 // newestLevel is the format level of a new installation.
-const newestLevel = 8
+const newestLevel = 9
 
 var errPowerOff = errors.New("power is off")
 

@@ -70,6 +70,9 @@ var (
 	ResumableImports = Feature{"a resumable import without --update", (*catalog.State).RequireLevel8}
 	SnapshotTakers   = Feature{"the token of a snapshot", (*catalog.State).RequireLevel8}
 	Transports       = Feature{"a host's transport", (*catalog.State).RequireLevel8}
+
+	HostKinds       = Feature{"a host's kind", (*catalog.State).RequireLevel9}
+	ReleasedReverts = Feature{"a revert with --released", (*catalog.State).RequireLevel9}
 )
 
 // Format3Volume is the feature of opening a stored volume that has object format 3.

@@ -28,18 +28,21 @@ func ShowHost(s *catalog.State, initiator string) string {
 	return cmp.Or(s.HostName(initiator), initiator)
 }
 
-// CheckHost validates a host, and returns it with its initiator and transport normalized.
-func CheckHost(name, initiator, transport string) (catalog.Host, error) {
-	initiator, err := catalog.CheckInitiatorName(initiator)
-	if err = cmp.Or(catalog.CheckHostName(name), err); err != nil {
+// CheckHost validates a host, and returns it with its initiator, transport and kind normalized.
+func CheckHost(h catalog.Host) (_ catalog.Host, err error) {
+	h.Initiator, err = catalog.CheckInitiatorName(h.Initiator)
+	if err = cmp.Or(catalog.CheckHostName(h.Name), err); err != nil {
 		return catalog.Host{}, Invalid("%w", err)
 	}
-	transport, err = CheckTransport(transport)
-	return catalog.Host{Name: name, Initiator: initiator, Transport: transport}, err
+	if h.Transport, err = CheckTransport(h.Transport); err != nil {
+		return catalog.Host{}, err
+	}
+	h.Kind, err = CheckKind(h.Kind)
+	return h, err
 }
 
 // AddHost adds a valid host. With rename, it replaces the name that the initiator has. A host
-// that is given without a transport keeps its own.
+// that is given without a transport or a kind keeps its own.
 func AddHost(s *catalog.State, h catalog.Host, rename bool) error {
 	if err := Require(s, HostNames); err != nil {
 		return err
@@ -49,10 +52,15 @@ func AddHost(s *catalog.State, h catalog.Host, rename bool) error {
 			return err
 		}
 	}
+	if h.Kind != "" {
+		if err := Require(s, HostKinds); err != nil {
+			return err
+		}
+	}
 	has, other := s.Host(h.Name), s.HostName(h.Initiator)
 	switch {
 	case has != nil && has.Initiator == h.Initiator:
-		return checkSameTransport(s, h)
+		return cmp.Or(checkSame(h.Name, "transport", HostTransports(s)[h.Initiator], h.Transport), checkSame(h.Name, "kind", has.Kind, h.Kind))
 	case has != nil:
 		return Conflict("host %s already exists, with the initiator %s: choose another name", h.Name, has.Initiator).Because(api.ReasonAlreadyExists)
 	case other != "" && !rename:
@@ -61,28 +69,30 @@ func AddHost(s *catalog.State, h catalog.Host, rename bool) error {
 	case other == "" && len(s.Hosts) >= catalog.MaxHosts:
 		return Conflict("the limit of %d hosts is reached: remove one", catalog.MaxHosts).Because(api.ReasonLimitReached)
 	}
-	if other != "" {
-		h.Transport = cmp.Or(h.Transport, s.Host(other).Transport)
+	if was := s.Host(other); was != nil {
+		h.Transport = cmp.Or(h.Transport, was.Transport)
+		if h.Kind == "" {
+			h.Kind, h.ConnectedAs = was.Kind, was.ConnectedAs
+		}
 	}
 	s.SetHost(h)
 	if h.Transport != "" {
-		return SetTransport(s, h.Initiator, h.Transport)
+		return cmp.Or(SetTransport(s, h.Initiator, h.Transport), CheckKindHasTransport(s, h.Initiator))
 	}
 	return nil
 }
 
-// checkSameTransport refuses to repeat AddHost with another transport.
-func checkSameTransport(s *catalog.State, h catalog.Host) error {
-	has := HostTransports(s)[h.Initiator]
-	if h.Transport == "" || h.Transport == has {
+// checkSame refuses to repeat AddHost with another value of a setting.
+func checkSame(host, setting, has, wanted string) error {
+	if wanted == "" || wanted == has {
 		return nil
 	}
-	with := "without a transport"
+	with := "without a " + setting
 	if has != "" {
-		with = "with the transport " + has
+		with = "with the " + setting + " " + has
 	}
-	return Conflict(`host %s already exists, %s: to change that, run "isergate host set %[1]s --transport %[3]s"`,
-		h.Name, with, h.Transport).Because(api.ReasonAlreadyExists)
+	return Conflict(`host %s already exists, %s: to change that, run "isergate host set %[1]s --%[3]s %[4]s"`,
+		host, with, setting, wanted).Because(api.ReasonAlreadyExists)
 }
 
 // DescribeMapping is the API's view of a LUN's place.

@@ -23,7 +23,7 @@ func CheckTransport(transport string) (string, error) {
 
 // NamedTransport returns the transport that is stated for an initiator's name, or "".
 func NamedTransport(s *catalog.State, initiator string) string {
-	if h := s.Host(s.HostName(initiator)); h != nil {
+	if h := NamedHost(s, initiator); h != nil {
 		return h.Transport
 	}
 	return ""

@@ -79,13 +79,13 @@ func (s *simulation) build() {
 	if s.chance(0.4) {
 		s.masterKeys = []volumelog.MasterKey{{1}}
 	}
-	level, grace, clustered := oneOf(s, 4, 5, 8), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
+	level, grace, clustered := oneOf(s, 4, 5, 9), oneOf(s, time.Second, 20*time.Second), s.rng.IntN(2)
 	s.firstLevel = level
 	s.tracef("format level %d, %d master keys, gc.grace %s", level, len(s.masterKeys), grace)
 	for i, name := range []string{"a", "b", "c"} {
 		b := Either(i == 0, s.buckets[0], oneOf(s, s.buckets[:]...))
 		o := SiteOptions{
-			Bucket: b.shared, Nodes: Either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), Level: Either(level == 8, 0, level),
+			Bucket: b.shared, Nodes: Either(s.seed%clusterEvery == 0 && i == clustered, 3, 1), Level: Either(level == 9, 0, level),
 			Keys: s.keyFile(), Configure: func(c *config.Config) { c.GC.Grace, c.GC.KeepTombstones = grace, time.Minute },
 		}
 		if o.Nodes == 3 && level >= 5 && s.seed%(4*clusterEvery) == clusterEvery {

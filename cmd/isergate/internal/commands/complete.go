@@ -28,6 +28,7 @@ var flagWords = map[string][]string{
 	"durability": volumecmd.DurabilityNames(),
 	"on-unmet":   {"block", "error", "degrade"},
 	"for":        api.ConnectKinds(),
+	"kind":       api.HostKinds(),
 	"block-size": {"512", "4096"},
 	"without":    volumecmd.Safeguards,
 	"role":       {"viewer", "snapshotter", "operator", "admin"},

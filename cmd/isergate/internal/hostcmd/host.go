@@ -2,8 +2,10 @@
 package hostcmd
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -25,9 +27,19 @@ func printTransportStep(w io.Writer, h api.Host) {
 	switch {
 	case h.Name == "":
 		fmt.Fprintln(w, `To move its paths, change the option of its driver, or run the script of "isergate host connect" there.`)
+	case !slices.Contains([]string{"", "multipath", "libvirt-multipath"}, cmp.Or(h.Kind, h.ConnectedAs)):
+		fmt.Fprintf(w, "To print its commands: isergate host connect %s --for %s\n", h.Name, cmp.Or(h.Kind, h.ConnectedAs))
 	case len(h.Volumes) == 0:
-		fmt.Fprintf(w, "Once it has a disk, connect it: isergate host connect %s | ssh %[1]s sh\n", h.Name)
+		fmt.Fprintf(w, "Once it has a disk, connect it: isergate host connect %s | ssh root@%[1]s sh\n", h.Name)
 	default:
-		fmt.Fprintf(w, "To move its paths: isergate host connect %s | ssh %[1]s sh\n", h.Name)
+		fmt.Fprintf(w, "To move its paths: isergate host connect %s | ssh root@%[1]s sh\n", h.Name)
 	}
 }
+
+const kindsHelp = `A host's kind decides what "host connect" prints, and the steps that follow a change of its disks:
+
+  multipath          Linux with a path to every node; the default
+  libvirt-multipath  a libvirt hypervisor that logs in the same way, and gives its disks to guests
+  libvirt, qemu      a hypervisor on which each guest's QEMU logs in, over TCP
+  linux              Linux with one path, over TCP
+  esxi, windows      ESXi or Windows`

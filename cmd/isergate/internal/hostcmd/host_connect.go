@@ -24,12 +24,21 @@ It formats nothing, and refuses to run on another host. Run it again after any s
 adding or removing a node.
 
 The script uses the host's transport, which --transport sets, and moves a connected host to it one path
-at a time. "--for linux-iser" means "--transport iser". The other kinds use TCP.`,
+at a time. "--for linux-iser" means "--transport iser". The other kinds use TCP.
+
+Without --for, the commands are for the kind that "isergate host set" has stated, if any. For a hypervisor,
+--volume prints only what a guest needs to use that disk: libvirt's XML, or QEMU's options.`,
 	}
-	kind := cmd.Flags().String("for", "multipath", "`KIND` of host: "+strings.Join(api.ConnectKinds(), ", "))
+	kind := cmd.Flags().String("for", "multipath", "`KIND` of host: "+strings.Join(api.HostKinds(), ", ")+", linux-iser")
 	transport := cmd.Flags().String("transport", "", "store this `TRANSPORT` for the host, and use it: iser or tcp")
+	volume := cmd.Flags().String("volume", "", "print only the definition of this `VOLUME` for a guest")
+	device := cmd.Flags().String("device", "", "`NAME` of that disk in libvirt's XML (default vda)")
 	cmd.RunE = c.Asks(func(ctx context.Context, node *api.Client, args []string) error {
-		script, err := node.ConnectHost(ctx, args[0], api.ConnectHost{Kind: *kind, Transport: *transport})
+		r := api.ConnectHost{Transport: *transport, Volume: *volume, Device: *device}
+		if cmd.Flags().Changed("for") {
+			r.Kind = *kind
+		}
+		script, err := node.ConnectHost(ctx, args[0], r)
 		if err != nil {
 			return err
 		}

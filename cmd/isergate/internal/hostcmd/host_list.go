@@ -25,9 +25,9 @@ func hostListCommand(c *cli.Env) *cobra.Command {
 			return printRankedHosts(c, hosts, by)
 		}
 		return c.Print(hosts, func(w io.Writer) {
-			view.Row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES", "PATHS", "TRANSPORT")
+			view.Row(w, "HOST", "INITIATOR", "SESSIONS", "VOLUMES", "PATHS", "TRANSPORT", "KIND")
 			for _, h := range hosts {
-				view.Row(w, view.Dash(h.Name), h.Initiator, h.Sessions, view.ShortList(h.Volumes), pathSummary(h.Paths), transportSummary(h))
+				view.Row(w, view.Dash(h.Name), h.Initiator, h.Sessions, view.ShortList(h.Volumes), pathSummary(h.Paths), transportSummary(h), view.Dash(h.Kind))
 			}
 		})
 	})

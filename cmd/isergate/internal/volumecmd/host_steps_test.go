@@ -1,7 +1,6 @@
 package volumecmd
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -42,10 +41,24 @@ func TestRevertPrintsTheStepsOfItsHosts(t *testing.T) {
 	defer session.Close()
 
 	s.FailsWith(clitest.ExitFailed, api.ReasonSnapshotNotFound, "volume revert db@typo") // before anybody unmounts
-	steps := []string{"volume detach db db1", "volume revert db@s", "volume attach db db1 --exclusive"}
-	s.Exits(clitest.ExitFailed, "volume revert db@s", "\n  umount "+api.MultipathDevice(a.NAA),
-		fmt.Sprintf("\n  isergate %s\n  isergate host connect db1 |", strings.Join(steps, "\n  isergate ")))
-	for _, step := range steps {
-		s.OK(step)
-	}
+	s.Exits(clitest.ExitFailed, "volume revert db@s", "\n  umount "+api.MultipathDevice(a.NAA), "\n  isergate volume revert db@s --released\n")
+	s.OK("volume revert db@s --released", "\n  isergate host connect db1 | ssh root@db1 sh\n", "\n  mount "+api.MultipathDevice(a.NAA))
+}
+
+func TestStepsFollowTheKindOfHost(t *testing.T) {
+	t.Parallel()
+	s := clitest.StartShell(t)
+	s.OK("host add kvm1 " + clitest.Initiator + " --kind libvirt-multipath")
+	s.OK("host add kvm2 " + clitest.Initiator + "2 --kind libvirt-multipath")
+	s.OK("volume create web --size 1MiB --host kvm1", "--volume web | ssh root@kvm1 virsh attach-device web ", "\n  <disk type='block'")
+	s.OK("snapshot create web s")
+	s.OK("volume clone web@s mail --host kvm1", "virsh attach-device mail ")
+	s.OK("host connect kvm1 --volume mail --device vdb", "<target dev='vdb'")
+	s.OK("volume attach web kvm2", "its guest can migrate to kvm2")
+	s.OK("volume resize web +1M", "Grow the device on kvm1", "Grow the device on kvm2")
+	s.OK("volume revert web@s", "virsh start web")
+	s.OK("volume detach web kvm1", "virsh detach-disk", "host connect kvm1 | ssh")
+	s.OK("host set kvm1 --kind qemu", "is qemu")
+	s.OK("volume resize mail +1M", "block_resize virtio0 2097152B")
+	s.OK("host list", "qemu", "libvirt-multipath")
 }

@@ -76,7 +76,11 @@ func printNewVolume(ctx context.Context, c *cli.Env, node *api.Client, v api.Vol
 		}
 		fmt.Fprintf(w, ", with %s.\n", durabilityOf(c, v))
 		if attached != nil && attached.HostName != "" {
-			printHostSteps(w, *attached, how == "created")
+			change := api.ChangeClone
+			if how == "created" {
+				change = api.ChangeCreate
+			}
+			cmdshared.PrintSteps(ctx, w, node, v.UUID, change, attached.HostName)
 		} else if attached != nil {
 			printAttachment(w, *attached)
 		}

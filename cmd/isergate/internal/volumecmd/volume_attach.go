@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -42,7 +43,7 @@ number is refused.`,
 			}
 			return c.Print(a, func(w io.Writer) {
 				if printAttachment(w, a); a.HostName != "" {
-					printHostSteps(w, a, false)
+					cmdshared.PrintSteps(ctx, w, node, args[0], api.ChangeAttach, a.HostName)
 				}
 			})
 		}),
@@ -88,10 +89,18 @@ func warnOfOtherWriters(ctx context.Context, c *cli.Env, node *api.Client, a api
 			writers = append(writers, view.HostOf(m.HostName, m.Host))
 		}
 	}
-	if writers != nil {
+	if writers != nil && !onlyHypervisors(ctx, node, v.Mappings) {
 		c.Warn("%s can also write to volume %s. Two hosts that mount it will corrupt it, unless they use a cluster file system",
 			view.ShortList(writers), a.Volume)
 	}
+}
+
+// onlyHypervisors reports whether all writers share the disk so that its guest can migrate.
+func onlyHypervisors(ctx context.Context, node *api.Client, mappings []api.Mapping) bool {
+	hosts, _ := node.Hosts(ctx) // without them, the warning stands
+	return !slices.ContainsFunc(mappings, func(m api.Mapping) bool {
+		return !m.ReadOnly && !slices.ContainsFunc(hosts, func(h api.Host) bool { return h.Initiator == m.Host && h.Kind == "libvirt-multipath" })
+	})
 }
 
 // noteOtherLUNs names the hosts that have an attached disk at another number.

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
+	"github.com/isergate/isergate/cmd/isergate/internal/cmdshared"
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 )
@@ -36,6 +37,11 @@ were made with "isergate lun map" are not affected.`,
 		return c.Print(done, func(w io.Writer) {
 			for _, a := range done.Removed {
 				fmt.Fprintf(w, "Volume %s detached from %s.\n", args[0], view.HostOf(a.HostName, a.Host))
+			}
+			for _, a := range done.Removed {
+				if a.HostName != "" {
+					cmdshared.PrintSteps(ctx, w, node, args[0], api.ChangeDetach, a.HostName)
+				}
 			}
 			if len(done.Removed) == 0 {
 				fmt.Fprintln(w, `There was no such attachment: see "isergate host list".`)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
+	"github.com/isergate/isergate/cmd/isergate/internal/cmdshared"
 	"github.com/isergate/isergate/cmd/isergate/internal/view"
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/units"
@@ -42,7 +43,7 @@ func volumeResizeCommand(c *cli.Env) *cobra.Command {
 			}
 			return c.Print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "Volume %s is now %s.\n", v.Name, view.Size(v.SizeBytes))
-				printResizeSteps(w, v)
+				cmdshared.PrintSteps(ctx, w, node, v.UUID, api.ChangeResize, "")
 			})
 		}),
 	}

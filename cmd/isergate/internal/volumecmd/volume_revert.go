@@ -20,29 +20,53 @@ func volumeRevertCommand(c *cli.Env) *cobra.Command {
 protection and schedules. A snapshot of the replaced content is taken first, and the command prints
 how to return to it. If the command is interrupted, repeat it.
 
-It is refused while a host is logged in to a target of the volume. The command then prints the steps
-that take this disk from its hosts and give it back. Their other disks stay in use.
+It is refused while a host is logged in to a target of the volume, except for QEMU guests that use other
+disks. To leave a named host its other disks, unmount this one or shut its guest down, and add --released.
+The command then waits until the volume has had no write for ten seconds, and fails if one arrives.
 
 ` + cmdshared.AtHelp,
 	}
 	at := cmdshared.AddAtFlag(cmd)
 	ignoreOffline := cmd.Flags().Bool("ignore-offline", false, "proceed although a node is offline; first check that no host has the disk mounted")
+	released := cmd.Flags().Bool("released", false, "the disk is unmounted, or its guest is shut off: its hosts may stay logged in")
 	cmd.RunE = c.Asks(func(ctx context.Context, node *api.Client, args []string) error {
 		volume, to, err := cmdshared.EarlierState(ctx, node, at, args)
 		if err != nil {
 			return err
 		}
 		stop := cmdshared.VolumeProgress(ctx, c, node, "revert", volume)
-		done, err := node.RevertVolume(ctx, volume, api.RevertVolume{At: to.At, Snapshot: to.Snapshot, IgnoreOffline: *ignoreOffline})
+		r := api.RevertVolume{At: to.At, Snapshot: to.Snapshot, IgnoreOffline: *ignoreOffline, Released: *released}
+		done, err := node.RevertVolume(ctx, volume, r)
 		stop()
 		if api.ReasonOf(err) == api.ReasonVolumeInUse {
-			return withRevertSteps(ctx, node, err, volume, to, *ignoreOffline)
+			return withReleaseSteps(ctx, node, err, volume, r)
 		} else if err != nil {
 			return err
 		}
-		return c.Print(done, func(w io.Writer) { printReverted(w, done, to.Snapshot) })
+		return c.Print(done, func(w io.Writer) {
+			printReverted(w, done, to.Snapshot)
+			cmdshared.PrintSteps(ctx, w, node, done.Volume.UUID, api.ChangeRevert, "")
+		})
 	})
 	return cmd
+}
+
+// withReleaseSteps adds to a refusal the steps that lead to the revert. They name the time exactly,
+// because an age would move while the operator follows them.
+func withReleaseSteps(ctx context.Context, node *api.Client, refusal error, volume string, r api.RevertVolume) error {
+	steps, _ := node.HostSteps(ctx, volume, api.ChangeRelease, "") // the refusal has advice of its own
+	if len(steps) == 0 {
+		return refusal
+	}
+	command := "isergate volume revert " + volume + "@" + r.Snapshot
+	if r.At != nil {
+		command = "isergate volume revert " + volume + " --at " + view.Exactly(*r.At)
+	}
+	if command += " --released"; r.IgnoreOffline {
+		command += " --ignore-offline"
+	}
+	steps = append(steps, api.HostStep{Text: "Then revert this disk alone.", Commands: command})
+	return view.StepsError{Err: refusal, Steps: cmdshared.StepsText(steps)}
 }
 
 func printReverted(w io.Writer, r api.Reverted, snapshot string) {
@@ -60,7 +84,4 @@ func printReverted(w io.Writer, r api.Reverted, snapshot string) {
 	}
 	fmt.Fprintln(w, "A host that still has the disk mounted must unmount it, and a guest that still runs must be shut down.\n"+
 		"The gateway cannot always keep their old cache from the disk.")
-	if hosts := namedHosts(r.Volume); hosts != nil {
-		fmt.Fprintf(w, "To use the disk again, run this and then mount it:\n%s", connectCommands(hosts...))
-	}
 }

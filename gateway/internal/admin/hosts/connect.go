@@ -11,7 +11,6 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/connect"
 	"github.com/isergate/isergate/gateway/internal/rules"
-	"github.com/isergate/isergate/gateway/internal/volume"
 )
 
 // Connect implements api.ConnectService.
@@ -28,17 +27,24 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 	if err != nil {
 		return out, err
 	}
-	h := connect.Host{Target: a.describeTarget(state, t, 0), Floating: floatingAddress(a.opt.Frontend.Portals())}
+	h, err := a.loginTo(ctx, state, t, out.Kind, initiator)
+	if err != nil {
+		return out, err
+	}
+	out.Text, err = connect.Text(out.Kind, h)
+	return out, err
+}
+
+// loginTo returns what a kind of host needs to log in to a target.
+func (a *Service) loginTo(ctx context.Context, state *catalog.State, t *catalog.Target, kind, initiator string) (h connect.Host, err error) {
+	h = connect.Host{Target: a.describeTarget(state, t, 0), Floating: floatingAddress(a.opt.Frontend.Portals())}
+	h.ManyGuests = t.Host != "" && countDisks(state, t.Host) > 1
 	for _, lun := range t.LUNs {
-		if lun.IsSnapshot() {
-			h.NAAs = append(h.NAAs, rules.SnapshotNAA(lun))
-		} else if v := state.VolumeByID(lun.Volume); v != nil {
-			h.NAAs = append(h.NAAs, volume.NAA(v))
-		}
+		h.Disks = append(h.Disks, describeAttachment(state, api.Scope{}, t, lun))
 	}
 	if initiator != "" {
 		if h.Initiator, err = catalog.CheckInitiatorName(initiator); err != nil {
-			return out, rules.Invalid("%w", err)
+			return h, rules.Invalid("%w", err)
 		}
 	} else if len(t.ACLs) > 0 {
 		h.Initiator = t.ACLs[0].Initiator
@@ -47,12 +53,12 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 		h.ACL = rules.DescribeACL(*acl)
 	}
 	transport := config.TransportTCP
-	if out.Kind == iserScriptKind {
+	if kind == iserScriptKind {
 		transport = config.TransportISER
 	}
 	paths := a.opt.Paths(ctx)
 	if h.Portals, err = a.portalsFor(paths, state.Node.String(), transport); err != nil {
-		return out, err
+		return h, err
 	}
 	if transport == config.TransportISER {
 		for _, p := range paths {
@@ -61,8 +67,17 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 			}
 		}
 	}
-	out.Text, err = connect.Text(out.Kind, h)
-	return out, err
+	return h, nil
+}
+
+// countDisks returns the number of a host's disks that no driver manages.
+func countDisks(s *catalog.State, initiator string) (n int) {
+	for i := range s.Targets {
+		if t := &s.Targets[i]; t.Host == initiator && t.Scope == "" {
+			n += len(t.LUNs)
+		}
+	}
+	return n
 }
 
 // floatingAddress returns the address that a redirecting portal advertises for TCP, or "". The

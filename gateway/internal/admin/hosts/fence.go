@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/internal/fleet"
+	"github.com/isergate/isergate/iser/scsi"
 )
 
 // fenceTimeout bounds the wait for a volume's owner.
@@ -43,6 +44,9 @@ func (a *Service) FenceVolume(ctx context.Context, name string) error {
 		return nil
 	} else if err != nil {
 		return err
+	}
+	if v.Entry().Reverting { // a host that stays logged in may have commands from before its devices were refused
+		return v.Unit.AbortCommands(ctx, func(scsi.Nexus) bool { return true })
 	}
 	return v.Unit.AbortCommands(ctx, a.opt.Frontend.Detached(v.ID))
 }

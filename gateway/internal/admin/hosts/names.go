@@ -67,14 +67,14 @@ func (a *Service) hostDescriber(ctx context.Context, state *catalog.State) func(
 		load.LatencySeconds, load.P99LatencySeconds, load.WaitSeconds = timed.LatencySeconds, timed.P99LatencySeconds, timed.WaitSeconds
 		return api.Host{
 			Name: h.Name, Initiator: h.Initiator, Volumes: append([]string{}, disks...), Sessions: counts[h.Initiator], Paths: hostPaths[h.Initiator],
-			Load: load, Transport: transports[h.Initiator],
+			Load: load, Transport: transports[h.Initiator], Kind: h.Kind, ConnectedAs: h.ConnectedAs,
 		}
 	}
 }
 
 // AddHost implements api.HostService.
 func (a *Service) AddHost(ctx context.Context, name string, r api.AddHost) (api.Host, error) {
-	h, err := rules.CheckHost(name, r.Initiator, r.Transport)
+	h, err := rules.CheckHost(catalog.Host{Name: name, Initiator: r.Initiator, Transport: r.Transport, Kind: r.Kind})
 	if err != nil {
 		return api.Host{}, err
 	}
@@ -87,7 +87,40 @@ func (a *Service) AddHost(ctx context.Context, name string, r api.AddHost) (api.
 	if err != nil {
 		return api.Host{}, err
 	}
-	return a.hostDescriber(ctx, &state)(h, attachedDisks(&state)[h.Initiator]), nil
+	return a.hostDescriber(ctx, &state)(*cmp.Or(state.Host(h.Name), &h), attachedDisks(&state)[h.Initiator]), nil
+}
+
+// ChangeHost implements api.HostChanger.
+func (a *Service) ChangeHost(ctx context.Context, host string, r api.ChangeHost) (api.Host, error) {
+	initiator, err := a.findInitiator(ctx, host)
+	if err != nil {
+		return api.Host{}, err
+	}
+	if r == (api.ChangeHost{}) {
+		return api.Host{}, rules.Invalid("give a transport or a kind")
+	}
+	transport, err := a.transportToSet(ctx, r.Transport)
+	var kind string
+	if err == nil && !strings.EqualFold(r.Kind, api.NoKind) {
+		kind, err = rules.CheckKind(r.Kind)
+	}
+	if err != nil {
+		return api.Host{}, err
+	}
+	state, err := a.opt.Volumes.Update(func(s *catalog.State) (err error) {
+		if r.Transport != "" {
+			err = rules.SetTransport(s, initiator, transport)
+		}
+		if err == nil && r.Kind != "" {
+			err = rules.SetKind(s, initiator, kind)
+		}
+		return cmp.Or(err, rules.CheckKindHasTransport(s, initiator))
+	})
+	if err != nil {
+		return api.Host{}, err
+	}
+	h := cmp.Or(rules.NamedHost(&state, initiator), &catalog.Host{Initiator: initiator})
+	return a.hostDescriber(ctx, &state)(*h, attachedDisks(&state)[initiator]), nil
 }
 
 // RemoveHost implements api.HostService. It refuses a host with attachments, because its removal

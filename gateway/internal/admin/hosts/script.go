@@ -13,20 +13,17 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
-// The kinds of host that get the script. The second stands for the first with the transport iSER.
-const (
-	scriptKind     = "multipath"
-	iserScriptKind = "linux-iser"
-)
+// iserScriptKind stands for connect.Multipath with the transport iSER.
+const iserScriptKind = "linux-iser"
 
-// ConnectHost implements api.HostService. It stores a transport only once the commands are written.
+// getsScript reports whether a kind of host logs in with the kernel and multipath.
+func getsScript(kind string) bool {
+	return kind == connect.Multipath || kind == connect.LibvirtMultipath || kind == iserScriptKind
+}
+
+// ConnectHost implements api.HostService. It stores a transport or a kind only once the commands are written.
 func (a *Service) ConnectHost(ctx context.Context, host string, r api.ConnectHost) (api.HostScript, error) {
-	kind := cmp.Or(strings.ToLower(r.Kind), scriptKind)
-	transport, err := requestedTransport(kind, r.Transport)
-	if err != nil {
-		return api.HostScript{}, err
-	}
-	if transport != "" { // a change must not act on a name that has moved
+	if r.Transport != "" || strings.EqualFold(r.Kind, iserScriptKind) { // a change must not act on a name that has moved
 		if err := a.opt.Volumes.Refresh(); err != nil {
 			return api.HostScript{}, err
 		}
@@ -36,26 +33,64 @@ func (a *Service) ConnectHost(ctx context.Context, host string, r api.ConnectHos
 	if err != nil {
 		return api.HostScript{}, err
 	}
+	named := *cmp.Or(rules.NamedHost(&state, initiator), &catalog.Host{Initiator: initiator})
+	if r.Volume != "" || r.Device != "" {
+		return a.guestDisk(ctx, &state, named, r)
+	}
+	kind := cmp.Or(strings.ToLower(r.Kind), named.Kind, connect.Multipath)
+	transport, err := requestedTransport(kind, r.Transport)
+	if err != nil {
+		return api.HostScript{}, err
+	}
 	stored := rules.HostTransports(&state)[initiator]
-	setup := connect.Setup{Host: rules.ShowHost(&state, initiator), Initiator: initiator, Transport: cmp.Or(transport, stored)}
+	setup := connect.Setup{
+		Host: rules.ShowHost(&state, initiator), Initiator: initiator, Transport: cmp.Or(transport, stored),
+		Guests: kind == connect.LibvirtMultipath || named.Kind == connect.LibvirtMultipath,
+	}
 	if setup.Logins, err = loginsOf(&state, initiator); err != nil {
 		return api.HostScript{}, err
 	}
 	out, err := a.hostScript(ctx, &state, kind, setup)
-	if err != nil || transport == "" {
+	if err != nil {
 		return out, err
 	}
-	if err := rules.Require(&state, rules.Transports); err != nil {
-		out.Warning = "the transport is not stored: " + err.Error()
-		return out, nil
+	if transport != "" {
+		if err := rules.Require(&state, rules.Transports); err != nil {
+			out.Warning = "the transport is not stored: " + err.Error()
+		} else if transport != named.Transport {
+			if err := a.update(func(s *catalog.State) error { return rules.SetTransport(s, initiator, transport) }); err != nil {
+				return api.HostScript{}, err
+			}
+		}
 	}
-	if transport != rules.NamedTransport(&state, initiator) {
-		err = a.update(func(s *catalog.State) error { return rules.SetTransport(s, initiator, transport) })
-	}
-	if err != nil {
-		return api.HostScript{}, err
-	}
+	out.Warning = cmp.Or(a.noteKind(&state, named, kind), out.Warning)
 	return out, nil
+}
+
+// noteKind remembers the kind of the commands that a host without a stated kind was given, so that its
+// steps suit them. It returns a warning, or "". The commands are valid even without a quorum.
+func (a *Service) noteKind(state *catalog.State, h catalog.Host, kind string) string {
+	if h.Kind != "" && h.Kind != kind && !(getsScript(h.Kind) && getsScript(kind)) {
+		return fmt.Sprintf(`these commands are for %s, but the kind of host %s is %s: see "isergate host set"`, kind, h.Name, h.Kind)
+	}
+	if kind == connect.Multipath || kind == iserScriptKind {
+		kind = ""
+	}
+	if h.Name == "" || h.Kind != "" || h.ConnectedAs == kind || rules.Require(state, rules.HostKinds) != nil {
+		return ""
+	}
+	err := a.update(func(s *catalog.State) error {
+		now := s.Host(h.Name)
+		if now == nil || now.Initiator != h.Initiator || now.Kind != "" {
+			return errUnchanged
+		}
+		now.ConnectedAs = kind
+		return nil
+	})
+	if err != nil {
+		return fmt.Sprintf("later steps for host %s may not suit these commands: %v", h.Name, err)
+	}
+	return ""
 }
 
 // requestedTransport returns the transport that a request states, or "".
@@ -68,7 +103,7 @@ func requestedTransport(kind, given string) (string, error) {
 		return "", rules.Invalid("--for %s contradicts --transport tcp: leave out --for", kind)
 	case kind == iserScriptKind:
 		return config.TransportISER, nil
-	case kind != scriptKind && transport == config.TransportISER:
+	case !getsScript(kind) && transport == config.TransportISER:
 		return "", rules.Invalid("there are no iSER commands for %.40q: leave out --for, or use --transport tcp", kind)
 	}
 	return transport, nil
@@ -77,7 +112,7 @@ func requestedTransport(kind, given string) (string, error) {
 // hostScript writes the commands of a kind.
 func (a *Service) hostScript(ctx context.Context, s *catalog.State, kind string, setup connect.Setup) (out api.HostScript, err error) {
 	out.Kind = kind
-	if kind == scriptKind || kind == iserScriptKind {
+	if getsScript(kind) {
 		setup.Paths = a.opt.Paths(ctx)
 		if setup.Transport != "" {
 			if err := checkServed(setup.Paths, setup.Transport); err != nil {

@@ -6,33 +6,20 @@ import (
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
-	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
-// ChangeHost implements api.HostChanger.
-func (a *Service) ChangeHost(ctx context.Context, host string, r api.ChangeHost) (api.Host, error) {
-	initiator, err := a.findInitiator(ctx, host)
+// transportToSet validates api.ChangeHost.Transport, and returns what is to be stored.
+func (a *Service) transportToSet(ctx context.Context, given string) (string, error) {
+	if given == "" || strings.EqualFold(given, api.NoTransport) {
+		return "", nil
+	}
+	transport, err := rules.CheckTransport(given)
 	if err != nil {
-		return api.Host{}, err
+		return "", rules.Invalid("unknown transport %.40q: use tcp, iser or %s", given, api.NoTransport)
 	}
-	var transport string
-	if !strings.EqualFold(r.Transport, api.NoTransport) {
-		transport, err = rules.CheckTransport(r.Transport)
-		if err != nil || transport == "" {
-			return api.Host{}, rules.Invalid("unknown transport %.40q: use tcp, iser or %s", r.Transport, api.NoTransport)
-		}
-		if err := checkServed(a.opt.Paths(ctx), transport); err != nil {
-			return api.Host{}, err
-		}
-	}
-	state, err := a.opt.Volumes.Update(func(s *catalog.State) error { return rules.SetTransport(s, initiator, transport) })
-	if err != nil {
-		return api.Host{}, err
-	}
-	h := catalog.Host{Name: state.HostName(initiator), Initiator: initiator}
-	return a.hostDescriber(ctx, &state)(h, attachedDisks(&state)[initiator]), nil
+	return transport, checkServed(a.opt.Paths(ctx), transport)
 }
 
 // checkServed refuses a transport that no portal serves.

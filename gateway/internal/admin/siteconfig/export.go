@@ -86,7 +86,7 @@ func Export(state *catalog.State) (api.Export, secrets) {
 		out.Schedules = append(out.Schedules, snapshots.ScheduleSpec(x))
 	}
 	for _, h := range state.Hosts {
-		out.Hosts = append(out.Hosts, api.ExportedHost(h))
+		out.Hosts = append(out.Hosts, api.ExportedHost{Name: h.Name, Initiator: h.Initiator, Transport: h.Transport, Kind: h.Kind})
 	}
 	for _, t := range state.Targets {
 		d := rules.DescribeTarget(state, &t, false, 0)

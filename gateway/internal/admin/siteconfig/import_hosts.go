@@ -9,10 +9,10 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
-// host adds a name and its transport. A name that conflicts is left out, unless the export is
+// host adds a name with its transport and kind. A name that conflicts is left out, unless the export is
 // current: this site's names then date from before its handover.
 func (m *merge) host(s *catalog.State, x api.ExportedHost) error {
-	h, err := rules.CheckHost(x.Name, x.Initiator, x.Transport)
+	h, err := rules.CheckHost(catalog.Host{Name: x.Name, Initiator: x.Initiator, Transport: x.Transport, Kind: x.Kind})
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,12 @@ func (m *merge) host(s *catalog.State, x api.ExportedHost) error {
 		}
 		m.change("host add %s %s", h.Name, h.Initiator)
 	}
-	if !m.takesTransport(s, h.Name, s.Host(h.Name).Transport, h.Transport) {
+	if m.takes(s, rules.HostKinds, "kind", h.Name, s.Host(h.Name).Kind, h.Kind) {
+		if err := rules.SetKind(s, h.Initiator, h.Kind); err != nil {
+			return err
+		}
+	}
+	if !m.takes(s, rules.Transports, "transport", h.Name, s.Host(h.Name).Transport, h.Transport) {
 		return nil
 	}
 	return rules.SetTransport(s, h.Initiator, h.Transport)
@@ -41,27 +46,27 @@ func (m *merge) targetTransport(s *catalog.State, t *catalog.Target, x api.Expor
 	if t.Host == "" || rules.NamedTransport(s, t.Host) != "" {
 		return nil
 	}
-	if m.takesTransport(s, t.Host, t.Transport, transport) {
+	if m.takes(s, rules.Transports, "transport", t.Host, t.Transport, transport) {
 		t.Transport = transport
 	}
 	return nil
 }
 
-// takesTransport decides whether an exported transport replaces the one that a host has, and notes
+// takes decides whether an exported setting replaces the one that a host has, and notes
 // that in the report. An export without one removes none, because its site may be unable to store it.
-func (m *merge) takesTransport(s *catalog.State, host, has, exported string) bool {
+func (m *merge) takes(s *catalog.State, f rules.Feature, setting, host, has, exported string) bool {
 	if exported == "" || exported == has {
 		return false
 	}
 	if has != "" && !m.partial {
-		m.warn("host %s keeps the transport %s, which differs from the export", host, has)
+		m.warn("host %s keeps the %s %s, which differs from the export", host, setting, has)
 		return false
 	}
-	if err := rules.Require(s, rules.Transports); err != nil {
-		m.warn("the transport %s of host %s is left out: %v", exported, host, err)
+	if err := rules.Require(s, f); err != nil {
+		m.warn("the %s %s of host %s is left out: %v", setting, exported, host, err)
 		return false
 	}
-	m.change("host set %s --transport %s", host, exported)
+	m.change("host set %s --%s %s", host, setting, exported)
 	return true
 }
 
