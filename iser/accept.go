@@ -14,17 +14,14 @@ import (
 // Accept takes a connection whose login will run in messages. It owns the request: on an error it was rejected. What it holds is
 // one receive and two buffers for responses.
 func (t *Target) Accept(ctx context.Context, req rdma.Request) (*Conn, error) {
-	flags, err := peerFlags(req.Peer().PrivateData)
-	if err != nil {
-		return nil, reject(req, err)
-	}
 	bytes := slabBytes(loginBuffers, recvSize)
-	if err := t.enter(bytes, true); err != nil {
+	err := t.enter(bytes, true)
+	if err != nil {
 		return nil, reject(req, err)
 	}
 	c := newConn(t, req)
 	c.bytes, c.loginBytes = bytes, bytes
-	c.invalidate = flags&cmNoInvalidate == 0 && !t.opt.NoSendInvalidate && t.limits.SendInvalidate
+	c.invalidate = peerFlags(req.Peer().PrivateData)&cmNoInvalidate == 0 && !t.opt.NoSendInvalidate && t.limits.SendInvalidate
 	if c.login, err = t.slab(ctx, loginBuffers, recvSize); err != nil {
 		c.abandon()
 		return nil, reject(req, err)
@@ -106,10 +103,6 @@ func (p *Prepared) Accept(ctx context.Context, req rdma.Request, n iscsi.Numbers
 	})
 	if c == nil {
 		return nil, reject(req, rdma.ErrClosed)
-	}
-	if _, err := peerFlags(req.Peer().PrivateData); err != nil {
-		c.abandon()
-		return nil, reject(req, err)
 	}
 	c.numbers = n
 	first := make([]int, p.count)

@@ -1,9 +1,6 @@
 package iser
 
-import (
-	"encoding/binary"
-	"errors"
-)
+import "encoding/binary"
 
 // headerLen is the length of the iSER header, the first bytes of every Send (RFC 7145, 9.1).
 const headerLen = 28
@@ -128,29 +125,17 @@ func (m *hello) answer(ord int) helloReply {
 // The private data with which a connection is made begins with the iSER CM header: a byte of flags and three reserved bytes (InfiniBand
 // annex A12; over iWARP it is the private data of MPA).
 const (
-	cmHeaderLen = 4
-
 	// cmNoZeroBased: offsets do not begin at 0. To a target it makes no difference: it adds to offsets.
 	cmNoZeroBased = 0x80
 	// cmNoInvalidate: Send with Invalidate is not supported (request), or will not be used (reply).
 	cmNoInvalidate = 0x40
 )
 
-// errPrivateData: private data is not an iSER CM header.
-var errPrivateData = errors.New("iser: private data is not an iSER header")
-
-// peerFlags reads the flags in a peer's private data. What is missing supports nothing. Some transports pad it with zeros.
-func peerFlags(private []byte) (byte, error) {
+// peerFlags reads the flags in a peer's private data. A peer that sends none supports nothing. The
+// rest is ignored, as other targets do: transports pad it, and an initiator may add its own.
+func peerFlags(private []byte) byte {
 	if len(private) == 0 {
-		return cmNoZeroBased | cmNoInvalidate, nil
+		return cmNoZeroBased | cmNoInvalidate
 	}
-	if len(private) < cmHeaderLen {
-		return 0, errPrivateData
-	}
-	for _, b := range private[cmHeaderLen:] {
-		if b != 0 {
-			return 0, errPrivateData
-		}
-	}
-	return private[0], nil
+	return private[0]
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"math/rand/v2"
 	"testing"
 
@@ -79,34 +78,6 @@ func TestHello(t *testing.T) {
 	} {
 		if got := c.m.answer(c.ord); got != c.want {
 			t.Errorf("ISER-23: %+v, ORD %d: %+v, want %+v", c.m, c.ord, got, c.want)
-		}
-	}
-}
-
-// Section 1.2: what private data of a request means.
-func TestPeerFlags(t *testing.T) {
-	for _, c := range []struct {
-		n     int
-		b     []byte
-		flags byte
-		bad   bool
-	}{
-		{n: 0, flags: 0xc0},
-		{n: 1, bad: true}, {n: 3, bad: true},
-		{b: []byte{0x80, 0, 0, 0}, flags: 0x80},
-		{b: []byte{0xc0, 0, 0, 0}, flags: 0xc0},
-		{b: []byte{0, 9, 9, 9}, flags: 0}, // reserved: ignored
-		{n: 56, flags: 0},                 // padded with zeros by the transport
-		{n: 508, flags: 0},
-		{b: append(make([]byte, 55), 1), bad: true},
-	} {
-		b := c.b
-		if b == nil {
-			b = make([]byte, c.n)
-		}
-		flags, err := peerFlags(b)
-		if errors.Is(err, errPrivateData) != c.bad || !c.bad && flags != c.flags {
-			t.Errorf("%x: %#x, %v", b, flags, err)
 		}
 	}
 }

@@ -20,24 +20,20 @@ func TestPrivateData(t *testing.T) {
 	for _, c := range []struct {
 		private []byte
 		none    bool
-		want    byte // of the reply; 0: rejected
+		want    byte // of the reply
 	}{
 		{none: true, want: 0xc0},
 		{private: []byte{0x80, 0, 0, 0}, want: 0x80},
 		{private: []byte{0xc0, 0, 0, 0}, want: 0xc0},
 		{private: []byte{0x00, 0, 0, 0}, want: 0x80},
-		{private: []byte{0x80}},
-		{private: []byte{0x80, 0, 0}},
+		{private: []byte{0x80}, want: 0x80},
+		{private: []byte{0xc0, 9, 9}, want: 0xc0},
+		{private: []byte("\x80\x00\x00\x00vendor"), want: 0x80},
 		{private: append([]byte{0x80, 0, 0, 0}, make([]byte, 504)...), want: 0x80},
-		{private: bytes.Repeat([]byte{0xff}, 508)},
+		{private: bytes.Repeat([]byte{0xff}, 508), want: 0xc0},
 	} {
 		cl, err := r.tryDial(dialing{private: c.private, noPrivate: c.none})
-		var rejected *rdma.RejectedError
 		switch {
-		case c.want == 0:
-			if !errors.As(err, &rejected) || !bytes.Equal(rejected.Peer.PrivateData, []byte{0xc0, 0, 0, 0}) {
-				t.Errorf("%d bytes: %v", len(c.private), err)
-			}
 		case err != nil:
 			t.Errorf("%d bytes: %v", len(c.private), err)
 		case !bytes.Equal(cl.reply.PrivateData, []byte{c.want, 0, 0, 0}):
@@ -113,10 +109,24 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-// ISER-1, D2: without RDMAExtensions=Yes there is nothing to go on with.
+// An RDMA connection can carry only iSER, so a login that omits the key means it.
+func TestLoginThatOmitsRDMAExtensions(t *testing.T) {
+	r := newRig(t)
+	for _, keys := range [][]string{{"SessionType=Normal"}, {"HeaderDigest=CRC32C,None", "TargetRecvDataSegmentLength=4096"}} {
+		c := r.dial(dialing{}).login(keys...)
+		sessions := r.srv.Sessions()
+		if len(sessions) == 0 || sessions[0].Keys["RDMAExtensions"] != "Yes" {
+			t.Errorf("%v: the sessions are %+v, want one with RDMAExtensions=Yes", keys, sessions)
+		}
+		c.ping()
+		c.logout()
+	}
+}
+
+// ISER-1, D2: after RDMAExtensions=No there is nothing to go on with.
 func TestLoginWithoutRDMAExtensions(t *testing.T) {
 	r := newRig(t)
-	for _, keys := range [][]string{{"SessionType=Normal"}, {"RDMAExtensions=No"}, {"HeaderDigest=CRC32C,None", "DataDigest=CRC32C,None"}} {
+	for _, keys := range [][]string{{"RDMAExtensions=No"}, {"HeaderDigest=CRC32C,None", "RDMAExtensions=No"}} {
 		c := r.dial(dialing{})
 		if resp := c.tryLogin(keys...); resp.Status.Class() == 0 {
 			t.Errorf("ISER-D2: %v: %v", keys, resp.Status)

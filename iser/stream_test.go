@@ -225,12 +225,14 @@ func TestPrepareAndRelease(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, req, connected := b.become(dialing{private: []byte{1, 2}})
-	if _, err := x.Accept(context.Background(), req, &numbers{}); err == nil {
-		t.Error("accepted with private data of 2 bytes")
+	c, err := x.Accept(context.Background(), req, &numbers{})
+	if err != nil {
+		t.Fatalf("private data of 2 bytes: %v", err)
 	}
-	if err := <-connected; err == nil {
-		t.Error("connected")
+	if err := <-connected; err != nil {
+		t.Error(err)
 	}
+	c.Close(false)
 	_, req, connected = b.become(dialing{})
 	if _, err := x.Accept(context.Background(), req, &numbers{}); err == nil {
 		t.Error("used twice")

@@ -126,7 +126,6 @@ type negotiation struct {
 	leading     bool
 	fullFeature bool
 	declared    bool // our MaxRecvDataSegmentLength is sent
-	explicit    map[string]bool
 }
 
 // number is a rule for a numeric key in [min,max].
@@ -212,7 +211,6 @@ var keyRules = map[string]keyRule{
 	"FirstBurstLength": {login: true, leading: true, normalOnly: true, apply: number(512, maxLength, func(n *negotiation, v uint64) string {
 		// MaxBurstLength of the same text is evaluated before (evaluate).
 		n.p.FirstBurstLength = min(uint32(v), n.offer.firstBurst, n.p.MaxBurstLength)
-		n.explicit["FirstBurstLength"] = true
 		return itoa(n.p.FirstBurstLength)
 	})},
 	"DefaultTime2Wait": {login: true, leading: true, apply: number(0, 3600, func(n *negotiation, v uint64) string {
@@ -319,9 +317,6 @@ var evaluationOrder = []string{"RDMAExtensions", "MaxBurstLength"}
 // evaluate answers the keys of one complete text in their order. It returns false if a key is not
 // allowed here, which is a protocol error.
 func (n *negotiation) evaluate(in pdu.Pairs) (out pdu.Pairs, ok bool) {
-	if n.explicit == nil {
-		n.explicit = make(map[string]bool)
-	}
 	early := make(map[string]string)
 	for _, key := range evaluationOrder {
 		if v, has := in.Get(key); has {
@@ -370,15 +365,10 @@ func (n *negotiation) one(key, value string) (answer string, ok bool) {
 	return rule.apply(n, value), true
 }
 
-// finish checks the parameters as a whole before they take effect.
-func (n *negotiation) finish() bool {
-	if n.p.FirstBurstLength > n.p.MaxBurstLength {
-		if n.explicit["FirstBurstLength"] {
-			return false
-		}
-		n.p.FirstBurstLength = n.p.MaxBurstLength
-	}
-	return true
+// finish reconciles the parameters before they take effect. A later text may have lowered
+// MaxBurstLength, which bounds the first burst too (RFC 7143, 13.14).
+func (n *negotiation) finish() {
+	n.p.FirstBurstLength = min(n.p.FirstBurstLength, n.p.MaxBurstLength)
 }
 
 // session copies what is session-wide from the leading connection.

@@ -289,6 +289,8 @@ func (m *loginMachine) identify(in pdu.Pairs) (pdu.LoginStatus, string) {
 
 	m.n.discovery = m.discovery
 	m.n.leading = m.first.TSIH == 0
+	// An RDMA connection can carry only iSER, so an initiator that omits the key means it.
+	m.n.p.RDMAExtensions = m.cfg.offer.message && !m.discovery
 	if m.first.TSIH != 0 {
 		s, matches := m.cfg.session(m.key(), m.first.TSIH)
 		if s == nil || !matches || m.discovery {
@@ -412,9 +414,7 @@ func (m *loginMachine) respond(req *pdu.LoginRequest, text []byte, leave bool) (
 	if leave && !r.Continue {
 		r.Transit, r.NSG = true, req.NSG
 		if req.NSG == pdu.StageFullFeature {
-			if !m.n.finish() {
-				return m.fail(pdu.LoginInitiatorError, "FirstBurstLength exceeds MaxBurstLength")
-			}
+			m.n.finish()
 			if m.cfg.offer.message && !m.discovery && !m.n.p.RDMAExtensions {
 				// There is no byte stream to go on with (RFC 7145, 5.1).
 				return m.fail(pdu.LoginInitiatorError, "RDMAExtensions was not negotiated over an RDMA transport")
