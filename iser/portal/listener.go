@@ -13,6 +13,7 @@ import (
 
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/internal/loglimit"
+	"github.com/isergate/isergate/iser/internal/portmap"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/tcp"
@@ -175,6 +176,7 @@ func serve(l net.Listener, addr net.Addr, o Options) (*Listener, error) {
 	if l != nil {
 		p.addr = l.Addr()
 		p.done.Go(p.run)
+		p.startPortMapper()
 	}
 	if o.Provider != ProviderIWARP && o.Transport != TransportTCP {
 		if err := p.startVerbs(); err != nil {
@@ -183,6 +185,17 @@ func serve(l net.Listener, addr net.Addr, o Options) (*Listener, error) {
 		}
 	}
 	return p, nil
+}
+
+// startPortMapper answers the iWARP port mapper at the address of a portal that serves software iWARP.
+func (l *Listener) startPortMapper() {
+	socket, isReal := l.l.(*net.TCPListener)
+	if !isReal || l.opt.Transport == TransportTCP || l.opt.Provider == ProviderVerbs {
+		return
+	}
+	a := socket.Addr().(*net.TCPAddr)
+	mapper := net.UDPAddr{IP: a.IP, Port: portmap.Port, Zone: a.Zone}
+	l.done.Go(func() { portmap.Serve(l.ctx, mapper.String(), l.opt.Logger) })
 }
 
 // Addr implements iscsi.Listener.
