@@ -14,6 +14,9 @@ type RDMALink struct {
 	Rate    string `json:"rate,omitempty"`
 	Active  bool   `json:"active"`          // the link is up
 	Error   string `json:"error,omitempty"` // why the adapter does not serve the address
+	// On RoCE, MTU is that of the address's interface, and RoCEVersions are those that the port accepts.
+	MTU          int   `json:"mtu,omitempty"`
+	RoCEVersions []int `json:"roce_versions,omitempty"`
 }
 
 // String describes the link in one line.

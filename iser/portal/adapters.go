@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/verbs"
 )
@@ -32,6 +33,7 @@ type adapters struct {
 	present func() bool
 	links   func() []verbs.Link
 	locate  func(netip.Addr) (verbs.Device, verbs.Link, error)
+	carries func(netip.Addr) bool // whether an adapter has the address, even one that cannot be opened
 
 	ctx      context.Context // ends with close
 	cancel   context.CancelFunc
@@ -48,7 +50,7 @@ type registration struct {
 }
 
 func newAdapters(base *iser.Target, o ISEROptions) *adapters {
-	a := &adapters{base: base, present: verbs.Present, links: verbs.Links, locate: verbs.Locate, targets: map[verbs.Device]registration{}}
+	a := &adapters{base: base, present: verbs.Present, links: verbs.Links, locate: verbs.Locate, carries: onAdapter, targets: map[verbs.Device]registration{}}
 	a.optional, a.log, a.memlock = o.OptionalRegion, cmp.Or(o.Logger, slog.Default()), memlockLimit
 	a.ctx, a.cancel = context.WithCancel(context.Background())
 	for _, r := range slices.Concat(o.Regions, o.ReadOnlyRegions, [][]byte{o.Memory.Region()}) {
@@ -56,6 +58,8 @@ func newAdapters(base *iser.Target, o ISEROptions) *adapters {
 	}
 	return a
 }
+
+func onAdapter(ip netip.Addr) bool { return len(fabric.System.Carrying(fabric.InterfaceWith(ip))) > 0 }
 
 // MemlockNeeded returns the limit on locked memory for registering size bytes with each link's
 // adapter. It includes room for the queues of connections.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/isergate/isergate/iser"
 	"github.com/isergate/isergate/iser/iscsi"
+	"github.com/isergate/isergate/iser/iscsi/pdu"
 	"github.com/isergate/isergate/iser/rdma"
 	"github.com/isergate/isergate/iser/verbs"
 )
@@ -150,7 +151,7 @@ func (l *Listener) scan(portal *net.TCPAddr) {
 		was := old[address]
 		delete(old, address)
 		b := l.bind(address, was)
-		if b.Link.Device == "" && errors.Is(b.Err, verbs.ErrNoDevice) {
+		if l.lacksAdapter(b) {
 			continue
 		}
 		next = append(next, b)
@@ -170,6 +171,18 @@ func (l *Listener) scan(portal *net.TCPAddr) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.bindings = next
+}
+
+// lacksAdapter reports whether a binding's address is on no adapter, and never was. If the adapters
+// cannot be opened, sysfs tells, unless the portal requires one and must give that reason.
+func (l *Listener) lacksAdapter(b Binding) bool {
+	if b.Link.Device != "" {
+		return false
+	}
+	if errors.Is(b.Err, verbs.ErrNoDevice) {
+		return true
+	}
+	return l.opt.Provider != ProviderVerbs && !l.opt.ISER.adapters.carries(b.Address.Addr())
 }
 
 func (b Binding) listening() bool {
@@ -236,6 +249,7 @@ func (l *Listener) acceptVerbs(target *iser.Target, link verbs.Link, r rdma.Requ
 	if !l.enter(r) {
 		l.log(r, slog.LevelWarn, "connection refused: too many logins in progress")
 		l.result(byMessage, noMemory)
+		l.refuse(r, pdu.LoginOutOfResources, "too many logins in progress")
 		_ = r.Reject(nil)
 		return
 	}

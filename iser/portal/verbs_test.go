@@ -57,6 +57,7 @@ type routable struct{ net.Listener }
 
 func (routable) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 3260} }
 
+// serveFake serves a portal on an adapter of a kind. Without a kind, the adapter is on another interface.
 func serveFake(t *testing.T, p Provider, kind string, device func() (verbs.Device, error)) (*Listener, error) {
 	memory, err := arena.New(8 << 20)
 	if err != nil {
@@ -68,10 +69,14 @@ func serveFake(t *testing.T, p Provider, kind string, device func() (verbs.Devic
 	}
 	link := verbs.Link{Device: "fake0", Type: kind}
 	i.adapters.present = func() bool { return true }
+	i.adapters.carries = func(netip.Addr) bool { return kind != "" }
 	i.adapters.links = func() []verbs.Link { return []verbs.Link{link} }
 	i.adapters.locate = func(netip.Addr) (verbs.Device, verbs.Link, error) {
 		d, err := device()
-		return d, link, err
+		if err != nil {
+			return nil, verbs.Link{}, err
+		}
+		return d, link, nil
 	}
 	nl, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -111,6 +116,21 @@ func TestUnusableAdapterFailsOnlyProviderVerbs(t *testing.T) {
 		if b := l.Bindings(); len(b) != 1 || !strings.Contains(fmt.Sprint(b[0].Err), c.want) {
 			t.Errorf("auto: got %+v, want %q", b, c.want)
 		}
+	}
+}
+
+func TestAdapterOfAnotherInterfaceIsIgnored(t *testing.T) {
+	unopened := func() (verbs.Device, error) { return nil, errors.New("no provider") }
+	l, err := serveFake(t, ProviderAuto, "", unopened)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if b := l.Bindings(); b != nil {
+		t.Errorf("the bindings are %+v, want none", b)
+	}
+	_, err = serveFake(t, ProviderVerbs, "", unopened)
+	if !strings.Contains(fmt.Sprint(err), "no provider") {
+		t.Errorf("provider=verbs fails with %v, want the library's error", err)
 	}
 }
 

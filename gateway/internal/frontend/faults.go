@@ -41,7 +41,7 @@ func rdmaFaults(p api.Portal, bindings []portal.Binding) (faults []api.Fault) {
 	}
 	for _, b := range bindings {
 		switch {
-		case notSetUp(b.Err) && !required:
+		case notSetUp(b) && !required:
 		case b.Err != nil:
 			report(b.Address.String(), b.Err)
 		case !b.Link.Active:
@@ -51,8 +51,9 @@ func rdmaFaults(p api.Portal, bindings []portal.Binding) (faults []api.Fault) {
 	return faults
 }
 
-// notSetUp reports whether an adapter is unused because nobody has prepared the node for it. Many
-// network cards support RDMA on machines that need only TCP.
-func notSetUp(err error) bool {
-	return errors.Is(err, portal.ErrSharedPort) || errors.Is(err, verbs.ErrNotBuilt) || errors.Is(err, verbs.ErrNoLibraries)
+// notSetUp reports whether nobody has prepared the node for a binding's adapter: the gateway has never
+// opened it, or leaves its port to TCP. Many network cards support RDMA on machines that need only TCP.
+func notSetUp(b portal.Binding) bool {
+	neverOpened := b.Err != nil && b.Link.Device == ""
+	return neverOpened || errors.Is(b.Err, portal.ErrSharedPort)
 }

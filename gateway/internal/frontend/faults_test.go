@@ -1,6 +1,7 @@
 package frontend
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -19,7 +20,9 @@ func TestRDMAFaultsFollowState(t *testing.T) {
 		{"auto", nil, ""},
 		{"auto", []portal.Binding{{Link: verbs.Link{Active: true}}}, ""},
 		{"auto", []portal.Binding{{Link: verbs.Link{Device: "mlx5_0", Port: 1}}}, "mlx5_0/1 is down"},
-		{"auto", []portal.Binding{{Err: verbs.ErrNoDevice}}, "no RDMA adapter"},
+		{"auto", []portal.Binding{{Link: verbs.Link{Device: "mlx5_0"}, Err: verbs.ErrNoDevice}}, "no RDMA adapter"},
+		{"auto", []portal.Binding{{Err: errors.New("no provider")}}, ""},
+		{"verbs", []portal.Binding{{Err: errors.New("no provider")}}, "no provider"},
 		{"auto", []portal.Binding{{Err: verbs.ErrNoLibraries}, {Err: verbs.ErrNotBuilt}, {Err: portal.ErrSharedPort}}, ""},
 		{"verbs", []portal.Binding{{Err: portal.ErrSharedPort}}, "share a port"},
 		{"verbs", nil, "no RDMA adapter"},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/iscsi"
 	"github.com/isergate/isergate/iser/portal"
 	"github.com/isergate/isergate/iser/verbs"
@@ -26,6 +27,10 @@ func (f *Frontend) RDMALinks() (links []api.RDMALink) {
 			if b.Err != nil {
 				link.Error = b.Err.Error()
 			}
+			if b.Link.Type == verbs.RoCE {
+				link.MTU = fabric.System.MTU(fabric.InterfaceWith(b.Address.Addr()))
+				link.RoCEVersions = fabric.System.RoCEVersions(fabric.Port{Device: b.Link.Device, Number: b.Link.Port})
+			}
 			links = append(links, link)
 		}
 	}
@@ -35,7 +40,7 @@ func (f *Frontend) RDMALinks() (links []api.RDMALink) {
 // BindingChanged records the loss or return of an adapter.
 func (f *Frontend) BindingChanged(b portal.Binding) {
 	switch {
-	case f.events == nil || f.Stopping() || notSetUp(b.Err):
+	case f.events == nil || f.Stopping() || notSetUp(b):
 	case b.Err != nil:
 		f.events.Emit("warning", "rdma_unavailable", uuid.Nil, fmt.Sprintf("portal %s: %v", b.Address, b.Err))
 	default:

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/verbs"
 )
 
@@ -37,7 +38,7 @@ func (s sysfs) adapter(l verbs.Link) api.RDMAAdapter {
 	device := path.Join("class/infiniband", l.Device)
 	port := path.Join(device, "ports", strconv.Itoa(l.Port))
 	a := api.RDMAAdapter{Device: l.Device, Port: l.Port, Link: l.Type, Active: l.Active, Rate: printable(l.Rate)}
-	a.MTUs, a.Counters = s.mtus(device, port, l.Port), s.counters(device, port)
+	a.MTUs, a.Counters = s.mtus(fabric.Port{Device: l.Device, Number: l.Port}), s.counters(device, port)
 
 	// Older kernels make a software device the child of its network card, so the lack of a card
 	// does not suffice. rdma-core overwrites node_desc, so that does not suffice either.
@@ -92,26 +93,10 @@ func (s sysfs) property(device, key string) string {
 	return ""
 }
 
-// mtus finds the interfaces of a port in its table of GIDs, which also has VLANs and bonds. On
-// InfiniBand that table names none, and the card's IPoIB interfaces count instead.
-func (s sysfs) mtus(device, port string, number int) map[string]int {
-	mtus := map[string]int{}
-	add := func(name string) {
-		if name != "" {
-			mtu, _ := s.number("class/net", name, "mtu")
-			mtus[name] = int(min(mtu, 1<<30))
-		}
-	}
-	for _, index := range s.list(port, "gid_attrs/ndevs") {
-		add(s.text(port, "gid_attrs/ndevs", index)) // reading an unused entry fails
-	}
-	if len(mtus) > 0 {
-		return mtus
-	}
-	for _, name := range s.list(device, "device/net") {
-		if s.text(device, "device/net", name, "dev_port") == strconv.Itoa(number-1) {
-			add(printable(name))
-		}
+func (s sysfs) mtus(p fabric.Port) map[string]int {
+	mtus, tree := map[string]int{}, fabric.Sysfs(s)
+	for _, name := range tree.Interfaces(p) {
+		mtus[printable(name)] = tree.MTU(name)
 	}
 	return mtus
 }
