@@ -68,6 +68,9 @@ type Path struct {
 	// Fabrics are those over which the portal serves iSER: RoCE, InfiniBand or iWARP. A host needs an
 	// adapter for one of them. Nil means unknown.
 	Fabrics []string `json:"fabrics,omitzero"`
+	// MTU and RoCEVersions are those of the portal's RoCE port, if it is known. A host must match both.
+	MTU          int   `json:"mtu,omitempty"`
+	RoCEVersions []int `json:"roce_versions,omitempty"`
 }
 
 // Credentials are what a host logs in with.

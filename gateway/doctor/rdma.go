@@ -14,6 +14,7 @@ import (
 	"github.com/isergate/isergate/gateway/config"
 	"github.com/isergate/isergate/gateway/forward"
 	"github.com/isergate/isergate/gateway/units"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/portal"
 	"github.com/isergate/isergate/iser/verbs"
 )
@@ -25,7 +26,9 @@ func checkRDMA(ctx context.Context, c *config.Config) []Finding {
 	if node, err := api.NewClient("unix:"+c.API.Socket, api.ClientOptions{}); err == nil {
 		defer node.Close()
 		if status, err := node.Status(ctx); err == nil {
-			return append(judgeServedLinks(status.RDMA, verbs.Links()), judgeAdvertised(c, status.RDMA)...)
+			site, _ := node.Overview(ctx) // checkGateway reports a failure
+			return slices.Concat(judgeServedLinks(status.RDMA, verbs.Links()), judgeAdvertised(c, status.RDMA),
+				judgeBonds(fabric.System, portalInterfaces(c.Portals)), judgeRoCE(site.Nodes))
 		}
 	}
 	var memlock unix.Rlimit
@@ -34,7 +37,7 @@ func checkRDMA(ctx context.Context, c *config.Config) []Finding {
 	if verbs.Present() && verbs.Load() == nil {
 		found = append(found, judgePortals(c.Portals, portal.LinksAt)...)
 	}
-	return found
+	return append(found, judgeBonds(fabric.System, portalInterfaces(c.Portals))...)
 }
 
 // judgePortals reports the portals whose address is on none of the machine's adapters.

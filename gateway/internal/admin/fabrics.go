@@ -25,35 +25,43 @@ type listeners struct {
 	links   []api.RDMALink
 }
 
-// fabrics returns the RDMA fabrics that reach an advertised address, or nil if no portal has it.
-func (l listeners) fabrics(address string) []string {
+// describe sets the fabrics that reach a path's address, and what a RoCE host must match. The
+// fabrics stay nil if no portal has the address.
+func (l listeners) describe(path *api.Path) {
 	i := slices.IndexFunc(l.portals, func(p api.Portal) bool {
-		return p.Redirect == "" && config.Portal{Listen: p.Listen, Advertise: p.Advertise}.Reachable(address) == address
+		return p.Redirect == "" && config.Portal{Listen: p.Listen, Advertise: p.Advertise}.Reachable(path.Address) == path.Address
 	})
 	if i < 0 {
-		return nil
+		return
 	}
-	p, found := l.portals[i], []string{}
+	p := l.portals[i]
+	path.Fabrics = []string{}
 	if p.Transport == config.TransportTCP {
-		return found
+		return
 	}
 	if p.Provider != config.ProviderVerbs {
-		found = append(found, verbs.IWARP) // in software
+		path.Fabrics = append(path.Fabrics, verbs.IWARP) // in software
 	}
 	listen, _ := netip.ParseAddrPort(p.Listen)
 	ip := listen.Addr()
 	if ip.IsUnspecified() {
-		advertised, _ := netip.ParseAddrPort(address)
+		advertised, _ := netip.ParseAddrPort(path.Address)
 		ip = advertised.Addr() // invalid for a host name, which may resolve to any adapter
 	}
 	for _, link := range l.links {
 		at, _ := netip.ParseAddrPort(link.Address)
-		if link.Error == "" && at.Port() == listen.Port() && (!ip.IsValid() || at.Addr() == ip) {
-			found = append(found, link.Link)
+		if link.Error != "" || at.Port() != listen.Port() {
+			continue
+		}
+		if at.Addr() == ip {
+			path.MTU, path.RoCEVersions = link.MTU, link.RoCEVersions
+		}
+		if at.Addr() == ip || !ip.IsValid() {
+			path.Fabrics = append(path.Fabrics, link.Link)
 		}
 	}
-	slices.Sort(found)
-	return slices.Compact(found)
+	slices.Sort(path.Fabrics)
+	path.Fabrics = slices.Compact(path.Fabrics)
 }
 
 // peerListeners caches the listeners of another node.
@@ -91,7 +99,7 @@ func (a *Service) listenersOf(ctx context.Context, node uuid.UUID, online bool) 
 // addFabrics sets the fabrics of each path.
 func (a *Service) addFabrics(ctx context.Context, paths []api.Path) []api.Path {
 	fleet.ForAll(paths, len(paths), func(i int, p api.Path) {
-		paths[i].Fabrics = a.listenersOf(ctx, uuid.MustParse(p.Node), p.Online).fabrics(p.Address)
+		a.listenersOf(ctx, uuid.MustParse(p.Node), p.Online).describe(&paths[i])
 	})
 	return paths
 }

@@ -31,8 +31,25 @@ func TestFabrics(t *testing.T) {
 		"192.0.2.3:3262": {},
 		"192.0.2.1:4000": nil,
 	} {
-		if got := l.fabrics(address); !reflect.DeepEqual(got, want) {
+		path := api.Path{Address: address}
+		l.describe(&path)
+		if got := path.Fabrics; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %#v, want %#v", address, got, want)
 		}
+	}
+}
+
+func TestPathHasTheSettingsOfItsOwnPort(t *testing.T) {
+	l := listeners{
+		portals: []api.Portal{{Listen: "0.0.0.0:3260"}},
+		links: []api.RDMALink{
+			{Address: "192.0.2.1:3260", Link: "RoCE", MTU: 9000, RoCEVersions: []int{1, 2}},
+			{Address: "192.0.2.2:3260", Link: "RoCE", MTU: 1500, RoCEVersions: []int{1}},
+		},
+	}
+	path := api.Path{Address: "192.0.2.1:3260"}
+	l.describe(&path)
+	if path.MTU != 9000 || len(path.RoCEVersions) != 2 {
+		t.Errorf("the path is %+v, want the MTU 9000 and both versions", path)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // stubs record their arguments, print the file said/PROGRAM, and fail for the command $broken. A portal has one node
 // record, as in open-iscsi. A login succeeds once, if the directory "next" holds its session.
 const stubs = `
-for p in multipath mpathpersist dmsetup modprobe ip udevadm sleep sync findmnt; do
+for p in multipath mpathpersist dmsetup modprobe ip ping udevadm sleep sync findmnt; do
 	eval "$p() { echo $p \"\$*\" >>calls; cat said/$p 2>/dev/null || true; [ \"$p \${1-}\" != \"\$broken\" ]; }"
 done
 seq() { echo 1; }

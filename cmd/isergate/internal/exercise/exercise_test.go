@@ -66,7 +66,7 @@ func TestPathsOfAPortal(t *testing.T) {
 		{"verbs", "iser", "", "iser/verbs"},
 	} {
 		n := api.NodeOverview{Status: &api.Status{Portals: []api.Portal{{Listen: "127.0.0.1:2", Redirect: "owner"}, {Listen: address, Provider: c.provider}}}}
-		paths, others := pathsOf(n, []api.Path{{Address: address, Transports: strings.Fields(c.transports), Fabrics: strings.Fields(c.fabrics)}})
+		paths, others := pathsOf(n, []api.Path{{Address: address, Transports: strings.Fields(c.transports), Fabrics: strings.Fields(c.fabrics)}}, func(string) bool { return false })
 		var got []string
 		for _, p := range paths {
 			got = append(got, p.transport)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/iser/verbs"
 )
 
 // ISER says how far the exercise has tested iSER.
@@ -124,7 +125,7 @@ func (r *run) judgeNode(n api.NodeOverview) (verdicts []verdict) {
 	if len(verdicts) > 0 {
 		return verdicts
 	}
-	paths, _ := pathsOf(n, r.attachment.Portals)
+	paths, _ := pathsOf(n, r.attachment.Portals, leavesThroughIWARP)
 	switch {
 	case len(attempts) < max(1, len(paths)):
 		without.reason += "the exercise skipped the node or ended early"
@@ -147,12 +148,18 @@ func (r *run) judgeAdapters(n api.NodeOverview, a attempt) verdict {
 	case emulated >= 0:
 		e := ends[emulated]
 		return verdict{ISERSoftware, fmt.Sprintf("only in software, because %s of %s is a %s device", e.Device, e.Machine, e.Model)}
+	case ends[0].Link == verbs.IWARP && !servesOnIWARPAdapter(n):
+		return verdict{ISERPartial, "passed from an iWARP adapter to the node's software iWARP"}
 	case len(ends) < 2 || slices.ContainsFunc(ends, func(e Adapter) bool { return e.Driver == "" }):
 		return verdict{ISERPartial, "passed, but one of the adapters is unidentified and may be a software device"}
 	case a.local:
 		return verdict{iserLoopback, "passed on an adapter, but not across the network, because the command ran on this node"}
 	}
 	return verdict{ISERHardware, "passed on adapters across the network, without Send with Invalidate, which only a kernel's initiator uses"}
+}
+
+func servesOnIWARPAdapter(n api.NodeOverview) bool {
+	return n.Status != nil && slices.ContainsFunc(n.Status.RDMA, func(l api.RDMALink) bool { return l.Link == verbs.IWARP && l.Error == "" })
 }
 
 // clientID returns the owner under which the report lists the adapters of this machine.

@@ -57,6 +57,8 @@ func TestVerdictOnISER(t *testing.T) {
 		"on the only node": {func(s *rdmaSite) { s.site.Nodes, s.attempts[verbsOfA].local = s.site.Nodes[:1], true },
 			ISERPartial, "a", "the command ran on this node"},
 		"a host with soft-RoCE": {func(s *rdmaSite) { emulate(s, client) }, ISERSoftware, "a,b,this machine", "dev0 of this machine is a soft-RoCE device"},
+		"a host with an iWARP adapter": {func(s *rdmaSite) { s.before.machines[client].Adapters[0].Link = "iWARP" },
+			ISERPartial, "a,b,this machine", "a, b: passed from an iWARP adapter to the node's software iWARP"},
 		"a node with soft-RoCE": {func(s *rdmaSite) { emulate(s, "b") }, ISERPartial, "a,b,this machine", "b: only in software, because dev0 of b"},
 		"an older node":         {func(s *rdmaSite) { delete(s.before.machines, "b") }, ISERPartial, "a,this machine", "counters b not tested the gateway runs an older release"},
 		"a node that stops answering": {func(s *rdmaSite) { delete(s.after.machines, "b"); s.after.errors["b"] = "no reply" },

@@ -30,7 +30,7 @@ var errUpload = errors.New("the writes did not reach the bucket")
 func (r *run) testNodes(ctx context.Context) bool {
 	nodes, count := r.servingNodes(), 0
 	for _, n := range nodes {
-		paths, _ := pathsOf(n, r.attachment.Portals)
+		paths, _ := pathsOf(n, r.attachment.Portals, leavesThroughIWARP)
 		count += len(paths)
 	}
 	count = max(1, count)
@@ -55,7 +55,7 @@ func (r *run) testNodes(ctx context.Context) bool {
 		} else if len(nodes) > 1 {
 			_ = r.moveTo(ctx, n) // keeps it there; the other moves report what prevents this
 		}
-		paths, others := pathsOf(n, r.attachment.Portals)
+		paths, others := pathsOf(n, r.attachment.Portals, leavesThroughIWARP)
 		for _, p := range paths {
 			r.step(ctx, fmt.Sprint(stepIO, " ", name, " ", p.transport), "check that this machine can reach "+p.address+", and "+seeStatus, func(ctx context.Context) (detail string, _ error) {
 				if !sound() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/config"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/initiator"
 	"github.com/isergate/isergate/iser/initiator/bench"
 	"github.com/isergate/isergate/iser/verbs"
@@ -23,8 +24,9 @@ const (
 // path is one transport of one portal.
 type path struct{ address, transport string }
 
-// pathsOf returns the paths to a node, and its portals that hosts are not told of.
-func pathsOf(n api.NodeOverview, offered []api.Path) (paths []path, others []api.Portal) {
+// pathsOf returns the paths to a node, and its portals that hosts are not told of. viaIWARP
+// reports whether this machine reaches an address through an iWARP adapter, which software iWARP serves too.
+func pathsOf(n api.NodeOverview, offered []api.Path, viaIWARP func(address string) bool) (paths []path, others []api.Portal) {
 	var links []api.RDMALink
 	if n.Status != nil {
 		others, links = slices.Clone(n.Status.Portals), n.Status.RDMA
@@ -52,9 +54,16 @@ func pathsOf(n api.NodeOverview, offered []api.Path) (paths []path, others []api
 		if provider == config.ProviderVerbs || slices.ContainsFunc(p.Fabrics, func(f string) bool { return f != verbs.IWARP }) ||
 			slices.ContainsFunc(links, func(l api.RDMALink) bool { return l.Address == p.Address }) {
 			paths = append(paths, path{onAdapter(p.Address, links), overVerbs})
+		} else if viaIWARP(p.Address) {
+			paths = append(paths, path{p.Address, overVerbs})
 		}
 	}
 	return paths, others
+}
+
+// leavesThroughIWARP reports whether the route to an address leaves through an iWARP adapter.
+func leavesThroughIWARP(address string) bool {
+	return verbs.Present() && slices.ContainsFunc(fabric.System.Carrying(fabric.InterfaceTo(address)), fabric.System.IsIWARP)
 }
 
 // onAdapter replaces an address that resolves to loopback, which no adapter serves, with the portal's

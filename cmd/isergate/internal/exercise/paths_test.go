@@ -1,6 +1,7 @@
 package exercise
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
@@ -12,5 +13,14 @@ func TestLoopbackGivesWayToTheAdapter(t *testing.T) {
 		if got := onAdapter(offered, links); got != want {
 			t.Errorf("%s: got %s, want %s", offered, got, want)
 		}
+	}
+}
+
+func TestSoftwarePortalIsReachedThroughAnIWARPAdapter(t *testing.T) {
+	offered := []api.Path{{Address: "a:1", Transports: []string{"iser"}, Fabrics: []string{"iWARP"}}, {Address: "a:2", Transports: []string{"tcp"}}}
+	paths, _ := pathsOf(api.NodeOverview{}, offered, func(string) bool { return true })
+	want := []path{{"a:1", overIWARP}, {"a:1", overVerbs}, {"a:2", overTCP}}
+	if !slices.Equal(paths, want) {
+		t.Errorf("the paths are %v, want %v", paths, want)
 	}
 }
