@@ -13,12 +13,16 @@ import (
 	"github.com/isergate/isergate/gateway/internal/rules"
 )
 
+// ESXi is one kind of host, with a template for each transport.
+const esxiKind, esxiOverISER = "esxi", "esxi-iser"
+
 // Connect implements api.ConnectService.
 func (a *Service) Connect(ctx context.Context, target, kind, initiator string) (api.Instructions, error) {
-	return a.instructions(ctx, new(a.opt.Catalog.State()), target, kind, initiator)
+	return a.instructions(ctx, new(a.opt.Catalog.State()), target, kind, initiator, "")
 }
 
-func (a *Service) instructions(ctx context.Context, state *catalog.State, target, kind, initiator string) (out api.Instructions, err error) {
+// instructions writes the commands for one target. transport is that of the host, if it has one.
+func (a *Service) instructions(ctx context.Context, state *catalog.State, target, kind, initiator, transport string) (out api.Instructions, err error) {
 	kinds := api.ConnectKinds()
 	if out.Kind = cmp.Or(strings.ToLower(kind), kinds[0]); !slices.Contains(kinds, out.Kind) {
 		return out, rules.Invalid("unknown kind of host %q: use one of %s; Proxmox hosts are linux or multipath", kind, strings.Join(kinds, ", "))
@@ -27,11 +31,15 @@ func (a *Service) instructions(ctx context.Context, state *catalog.State, target
 	if err != nil {
 		return out, err
 	}
-	h, err := a.loginTo(ctx, state, t, out.Kind, initiator)
+	kind = out.Kind
+	if kind == esxiKind && transport == config.TransportISER {
+		kind = esxiOverISER
+	}
+	h, err := a.loginTo(ctx, state, t, kind, initiator)
 	if err != nil {
 		return out, err
 	}
-	out.Text, err = connect.Text(out.Kind, h)
+	out.Text, err = connect.Text(kind, h)
 	return out, err
 }
 
@@ -53,7 +61,7 @@ func (a *Service) loginTo(ctx context.Context, state *catalog.State, t *catalog.
 		h.ACL = rules.DescribeACL(*acl)
 	}
 	transport := config.TransportTCP
-	if kind == iserScriptKind {
+	if kind == iserScriptKind || kind == esxiOverISER {
 		transport = config.TransportISER
 	}
 	paths := a.opt.Paths(ctx)

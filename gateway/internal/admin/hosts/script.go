@@ -103,7 +103,7 @@ func requestedTransport(kind, given string) (string, error) {
 		return "", rules.Invalid("--for %s contradicts --transport tcp: leave out --for", kind)
 	case kind == iserScriptKind:
 		return config.TransportISER, nil
-	case !getsScript(kind) && transport == config.TransportISER:
+	case !getsScript(kind) && kind != esxiKind && transport == config.TransportISER:
 		return "", rules.Invalid("there are no iSER commands for %.40q: leave out --for, or use --transport tcp", kind)
 	}
 	return transport, nil
@@ -122,12 +122,12 @@ func (a *Service) hostScript(ctx context.Context, s *catalog.State, kind string,
 		out.Text, err = connect.Script(setup)
 		return out, err
 	}
-	if setup.Transport == config.TransportISER {
+	if setup.Transport == config.TransportISER && kind != esxiKind {
 		out.Warning = overTCP(setup.Host)
 		out.Text = "# Note: " + out.Warning + ".\n"
 	}
 	for _, login := range setup.Logins {
-		how, err := a.instructions(ctx, s, login.Target, kind, setup.Initiator)
+		how, err := a.instructions(ctx, s, login.Target, kind, setup.Initiator, setup.Transport)
 		if err != nil {
 			return api.HostScript{}, err
 		}

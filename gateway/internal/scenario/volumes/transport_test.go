@@ -169,13 +169,20 @@ func TestTCPCommandsOfAnISERHost(t *testing.T) {
 		for _, r := range []api.ConnectHost{{Kind: "qemu", Transport: "iser"}, {Kind: "linux-iser", Transport: "tcp"}, {Kind: "typo", Transport: "tcp"}} {
 			WantCode(t, ErrorOf(c.ConnectHost(ctx, "db1", r)), api.CodeInvalid, "")
 		}
-		for _, kind := range []string{"linux", "qemu", "libvirt", "esxi", "windows"} {
+		for _, kind := range []string{"linux", "qemu", "libvirt", "windows"} {
 			script, err := c.ConnectHost(ctx, "db1", api.ConnectHost{Kind: kind})
 			if err != nil || !strings.Contains(script.Warning, "use TCP") || !strings.Contains(script.Text, script.Warning) {
 				t.Errorf("%s: %+v, %v", kind, script, err)
 			}
-			if strings.Contains(script.Text, "3260") || kind == "esxi" && strings.Count(script.Text, "statictarget") != 3 {
+			if strings.Contains(script.Text, "3260") {
 				t.Errorf("%s does not use just the TCP portals:\n%s", kind, script.Text)
+			}
+		}
+		for _, r := range [][2]string{{"tcp", "3270 "}, {"iser", "3260 "}, {"", "3260 "}} {
+			esxi, err := c.ConnectHost(ctx, "db1", api.ConnectHost{Kind: "esxi", Transport: r[0]})
+			usesISER := strings.Contains(esxi.Text, "rdma iser add")
+			if err != nil || esxi.Warning != "" || strings.Count(esxi.Text, r[1]) < 3 || usesISER != (r[0] != "tcp") {
+				t.Errorf("ESXi with the transport %q: %+v, %v; want three portals at %s", r[0], esxi, err, r[1])
 			}
 		}
 		wantTransports(t, c, "db1=iser =iser")
