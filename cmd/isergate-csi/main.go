@@ -165,7 +165,7 @@ func runController(ctx context.Context, args []string) error {
 func runNode(ctx context.Context, args []string) error {
 	flags := flag.NewFlagSet("isergate-csi node", flag.ExitOnError)
 	nameFile := flags.String("initiator-file", "/etc/iscsi/initiatorname.iscsi", "`file` with the initiator name that iscsid uses")
-	transport := flags.String("transport", host.Auto, "iser, tcp, or auto: iSER if it works, otherwise TCP")
+	transport := flags.String("transport", host.Auto, "iser, tcp, or auto: the one that this node has used, or else iSER if a trial succeeds")
 	root := flags.String("host-root", "", "`directory` with the host's file system; all paths but the key's are inside it")
 	registry := flags.String("registry-dir", "", "kubelet's plugins_registry `directory` (default: do not register)")
 	configure := flags.Bool("configure-multipath", true, "write multipathd's settings for the gateway's disks to /etc/multipath")

@@ -17,6 +17,7 @@ depends:
   - libio-socket-ssl-perl
   - libjson-perl
   - dmsetup
+  - iproute2
   - multipath-tools
   - open-iscsi
 scripts:

@@ -61,7 +61,7 @@ controller:
     requests: {cpu: 10m, memory: 32Mi}
 
 node:
-  # iser, tcp, or auto: iSER if the worker shares a portal's fabric, with TCP while a login fails.
+  # iser, tcp, or auto: a worker keeps the one that it has used, and a new one takes iSER if a trial succeeds.
   # A change moves the paths of attached volumes, one at a time.
   transport: auto
   kubeletDir: /var/lib/kubelet

@@ -104,6 +104,14 @@ sub under_load ($device, $code) {
     return ok(close($writer) && $rounds > 1, 'no I/O error in ' . (0 + $rounds) . ' rounds');
 }
 
+# Makes the host a new one.
+sub forget_transport () { return unlink map { Isergate::Host::files($_) } qw(/var/lib/isergate-proxmox/* /run/isergate-proxmox.*.told) }
+
+sub move_adapter ($interface) {
+    Isergate::Host::must_run(qw(rdma link), @$_) for [qw(delete siw0)], [qw(add siw0 type siw netdev), $interface];
+    return Isergate::Host::wait_for(60, sub (@) { Isergate::Host::rdma_ports() }) || die 'the adapter is not active';
+}
+
 my %parts;
 
 $parts{'node-down'} = sub {
@@ -132,7 +140,9 @@ $parts{'path-down'} = sub {
 # Each transport reads what the other one wrote.
 $parts{transports} = sub {
     my ($disk, $previous) = alloc(100);
-    for my $case ([tcp => 'iscsi_tcp'], [auto => 'iscsi_iser'], [tcp => 'iscsi_tcp']) {
+    local $SIG{__WARN__} = sub ($text) { like($text, qr/iSER is available/, 'a TCP host is told') };
+    for my $case ([tcp => 'iscsi_tcp'], [auto => 'iscsi_tcp'], [auto => 'iscsi_iser', 'new'], [tcp => 'iscsi_tcp']) {
+        forget_transport() if $case->[2];
         local $CONFIG->{'isergate-transport'} = $case->[0];
         my $device = activate($disk);
         uses($case->[1]);
@@ -150,7 +160,8 @@ $parts{fallback} = sub {
     local $CONFIG->{'isergate-transport'} = 'auto';
     my ($disk, @warnings) = alloc(109);
     local $SIG{__WARN__} = sub ($text) { push @warnings, $text };
-    is_deeply([Isergate::Host::fabrics()], ['RoCE']);
+    is_deeply([Isergate::Host::rdma_ports()], [{ fabric => 'RoCE', interfaces => ['eth0'] }]);
+    forget_transport();
     put(activate($disk), 'direct');
     uses('iscsi_tcp');
     is_deeply(\@warnings, [], 'iSER is not tried on another fabric');
@@ -162,33 +173,63 @@ $parts{fallback} = sub {
         delete $_->{fabrics} for $attachment->{portals}->@*;
         return Isergate::Host::add_disk($attachment, @rest);
     };
+    forget_transport();
     holds(activate($disk), 'direct', 'data after failed iSER logins');
     uses('iscsi_tcp');
-    is(scalar(grep { /falling back to TCP/ } @warnings), 3, 'three fallbacks');
+    is(scalar(grep { /a trial of iSER has failed/ } @warnings), 1, 'one failed trial');
     has_disks(1, 'after the fallback');
     free($disk);
     has_disks(0, 'at the end');
 };
 
-# The host's adapter is on the wrong network at first, so iSER logins fail.
+# The first disk of a new host, whose adapter is on another network. It stays active for the caller's checks.
+$parts{'other-network'} = sub {
+    local $CONFIG->{'isergate-transport'} = 'auto';
+    my ($run, @logins, @warnings) = \&Isergate::Host::run;
+    local $SIG{__WARN__} = sub ($text) { push @warnings, $text };
+    move_adapter('lo');
+    forget_transport();
+    no warnings 'redefine';
+    local *Isergate::Host::run = sub (@args) {
+        my @result = $run->(@args);
+        push @logins, "$args[-2] $result[0]" if $args[-1] eq '--login';
+        return @result;
+    };
+    put(activate(alloc(114)), 'first');
+    is_deeply([\@logins, \@warnings], [[('default 0') x 3], []], 'three TCP logins, and no warning');
+    ok(!poll(), 'nothing is retried');
+};
+
+# iSER logins work, but large reads hang.
+$parts{'narrow-link'} = sub {
+    local $CONFIG->{'isergate-transport'} = 'auto';
+    my ($disk, $warnings) = (alloc(115), '');
+    local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
+    put(my $device = activate($disk), 'narrow');
+    like($warnings, qr/\A.*a large read from .* has failed.*\n\z/, 'one warning');
+    uses('iscsi_tcp');
+    has_disks(1, 'after the trial');
+    holds($device, 'narrow', 'data');
+    free($disk);
+    has_disks(0, 'at the end');
+};
+
+# An iSER host starts with its adapter on the wrong network, and returns to iSER when that is corrected.
 $parts{recovery} = sub {
     local $CONFIG->{'isergate-transport'} = 'auto';
-    my ($disk, $other, @warnings) = (alloc(111), alloc(111));
-    local $SIG{__WARN__} = sub ($text) { note $text; push @warnings, $text };
-    my $move_adapter = sub ($interface) {
-        Isergate::Host::must_run(qw(rdma link), @$_) for [qw(delete siw0)], [qw(add siw0 type siw netdev), $interface];
-        Isergate::Host::wait_for(60, sub (@) { Isergate::Host::fabrics() }) or die 'the adapter is not active';
-    };
-    $move_adapter->('lo');
+    free('vm-114-disk-0');
+    my ($disk, $other) = (alloc(111), alloc(111));
+    move_adapter('eth0');
+    forget_transport();
+    activate($disk);
+    deactivate($disk);
+    move_adapter('lo');
     put(my $device = activate($disk), 'kept');
     activate($other);
     is(timers(), join(', ', ('tcp 1 3 1') x 3), 'TCP with our timers');
-    is(scalar(grep { /uses tcp instead of iser/ } @warnings), 6, 'each activation reports the fallback');
     under_load($device, sub {
-        ok(poll(), 'iSER still fails');
-        like($warnings[-1], qr/cannot replace the tcp session .* over iser/);
-        has_disks(2, 'after a failed attempt');
-        $move_adapter->('eth0');
+        ok(!poll(), 'iSER is not tried');
+        move_adapter('eth0');
         poll_until_done();
     });
     is(timers(), join(', ', ('iser 1 3 1') x 3), 'iSER with our timers');

@@ -290,21 +290,31 @@ subtest 'export and import' => sub {
     free(@$before);
 };
 
+# A made-up sysfs, in which the portal's route leaves through vmbr0, a bridge on eth1.
 subtest 'fabrics' => sub {
-    make_path((my $device = "$Isergate::Host::ROOT/sys/class/infiniband/a") . '/ports/1');
+    my $class = "$Isergate::Host::ROOT/sys/class";
+    make_path((my $device = "$class/infiniband/a") . '/ports/1/gid_attrs/ndevs', "$class/net/vmbr0/lower_eth1", "$class/net/eth1");
+    make_path("$device/ports/1/gids", "$device/device/net/eth1");
+    my $run = \&Isergate::Host::run;
+    no warnings qw(once redefine);
+    local *Isergate::Host::run = sub (@words) { "@words" eq 'ip -o route get 192.0.2.1' ? (0, '192.0.2.1 dev vmbr0 src 192.0.2.9') : $run->(@words) };
+    my %usual = (
+        node_type => '1: CA', 'ports/1/link_layer' => 'Ethernet', 'ports/1/state' => '4: ACTIVE', 'ports/1/gid_attrs/ndevs/0' => '',
+        'ports/1/gids/0' => '0200:5e00:5301:0000', 'device/net/eth1/dev_port' => 1, '../../net/eth1/address' => '02:00:5e:00:53:02',
+    );
+    my %named = ('ports/1/gid_attrs/ndevs/0' => 'eth1');
     for my $case (
-        ['1: CA', 'Ethernet', '4: ACTIVE', ['iWARP'], 'tcp'],
-        ['1: CA', 'Ethernet', '4: ACTIVE', ['RoCE', 'iWARP'], 'iser'],
-        ['1: CA', 'Ethernet', '1: DOWN', ['RoCE'], 'tcp'],
-        ['1: CA', 'InfiniBand', '4: ACTIVE', ['RoCE'], 'tcp'],
-        ['1: CA', 'InfiniBand', '4: ACTIVE', undef, 'iser'],
-        ['4: RNIC', 'Ethernet', '4: ACTIVE', ['iWARP'], 'iser'],
-        ['4: RNIC', 'Ethernet', '4: ACTIVE', [], 'tcp'],
+        ['RoCE', %named],
+        ['', 'ports/1/gid_attrs/ndevs/0' => 'eth2'],
+        ['', %named, 'ports/1/state' => '1: DOWN'],
+        ['InfiniBand', 'ports/1/link_layer' => 'InfiniBand', 'device/net/eth1/dev_port' => 0],
+        ['', 'ports/1/link_layer' => 'InfiniBand'],
+        ['iWARP', node_type => '4: RNIC', '../../net/eth1/address' => '02:00:5e:00:53:01'],
+        ['', node_type => '4: RNIC'],
     ) {
-        Isergate::Host::write_file("$device/$_", shift @$case) for qw(node_type ports/1/link_layer ports/1/state);
-        my $attachment = { portals => [{ transports => [qw(iser tcp)], fabrics => $case->[0] }] };
-        is(Isergate::Host::host_transport($attachment, 'auto'), $case->[1]);
-        is(Isergate::Host::host_transport($attachment, 'iser'), 'iser');
+        my ($want, %files) = ($case->[0], %usual, @$case[1 .. $#$case]);
+        Isergate::Host::write_file("$device/$_", $files{$_}) for keys %files;
+        is(join(' ', map { @$_ } values Isergate::Host::reach({ address => '192.0.2.1:3260' })->%*), $want, "@$case");
     }
 };
 
@@ -312,6 +322,7 @@ subtest 'routes' => sub {
     my $portal = sub ($address, $transports, $fabrics = ['RoCE']) {
         return { node => substr($address, 0, 1), address => $address, transports => [split ' ', $transports], fabrics => $fabrics };
     };
+    my %reach = map { $_ => ['RoCE'] } qw(a a1 a2 b);
     my $ports = [$portal->('a1', 'iser'), $portal->('a2', 'tcp')];
 
     # Each node's transport, and its portals that lack a session, are for a fallback, and have a wrong session.
@@ -322,13 +333,14 @@ subtest 'routes' => sub {
         ['forced iSER', 'iser', $ports, [], 'iser/a1//'],
         ['forced TCP', 'tcp', $ports, [{ portal => 'a1', transport => 'iser' }], 'tcp/a2//a1'],
         ['a node without its adapter', 'auto', [$portal->('a', 'iser tcp'), $portal->('b', 'iser tcp', [])], [], 'iser/a/a/ iser//b/'],
+        ['a node on another network', 'auto', [$portal->('a', 'iser tcp'), $portal->('c', 'iser tcp')], [], 'iser/a/a/ iser//c/'],
         ['an offline node', 'auto', [$portal->('a', 'iser tcp', ['iWARP']), $portal->('b', 'iser tcp', undef)], [], 'tcp/a// tcp/b//'],
         ['a lost fabric', 'auto', [$portal->('a', 'iser tcp', [])], [{ portal => 'a', transport => 'iser' }], 'iser//a/'],
     ) {
         my ($name, $setting, $portals, $sessions, $want) = @$case;
         my @got = map {
             join '/', $_->{transport}, map { join ',', map { $_->{address} // $_->{portal} } @$_ } $_->@{qw(lacking fallback wrong)}
-        } Isergate::Transport::routes($setting, $portals, ['RoCE'], $sessions);
+        } Isergate::Transport::routes({ setting => $setting, portals => $portals, reach => \%reach, sessions => $sessions, remembered => 'iser' });
         is("@got", $want, $name);
     }
 };

@@ -15,7 +15,7 @@ use Isergate::Restore qw(restore_sessions);
 
 my $TARGET = 'iqn.2026-11.io.isergate:host.test';
 my ($INTERVAL, $TIMEOUT) = map { "node.conn[0].timeo.noop_out_$_" } qw(interval timeout);
-my ($root, $portals, $keys, $steps, $id, $warnings, %conf, %records, %refused, %broken, @reloads);
+my ($root, $portals, $keys, $steps, $id, $warnings, $route, $narrow, $logins, %conf, %records, %refused, %broken, @reloads);
 my $write = \&Isergate::Host::write_file;
 local $Isergate::Restore::DRAIN_SECONDS = 0;
 local $SIG{__WARN__} = sub ($text) { $warnings .= $text };
@@ -54,6 +54,13 @@ sub mapped () {
     return grep { -e "$root/sys/block/dm-$_->{lun}/slaves/$_->{name}" } @devices;
 }
 
+# Leaves the host as a logout from all portals, or a reboot, does.
+sub forget_sessions () {
+    remove_tree(files("$root/sys/class/iscsi_*"), "$root/sys/block");
+    %records = ();
+    return (0, '');
+}
+
 sub iscsiadm (@args) {
     my %option = map { $args[$_] => $args[ $_ + 1 ] // '' } keys @args;
     my ($portal, $iface, $operation) = map { $_ // '' } @option{qw(-p -I -o)};
@@ -64,6 +71,8 @@ sub iscsiadm (@args) {
         remove_tree($session->{dir});
         return (0, '');
     }
+    return forget_sessions() if !$portal;
+    $logins++ if exists $option{'--login'};
     $records{$portal} = { %conf, iface => $iface } if $operation eq 'new';    # one file for both transports
     my $record = $records{$portal};
     return (21, 'No records found') if !$record || ($iface || $record->{iface}) ne $record->{iface};
@@ -75,6 +84,7 @@ sub iscsiadm (@args) {
 
 sub command ($program, @args) {
     return iscsiadm(@args) if $program eq 'iscsiadm';
+    return (any { $_->{portal} eq $narrow && $args[-1] =~ /sd$_->{id}_/ } sessions()) ? (124, '') : (0, '') if $program eq 'timeout';
     return (0, "  PR generation=0x1, registered reservation keys:\n$keys") if $program eq 'mpathpersist';
     push @reloads, -e "$root/etc/multipath/conf.d/zz-isergate-move.conf" ? 'moving' : 'settled' if $args[0] eq 'reconfigure';
     return (0, join "\n", map { "$_->{name} " . ($_->{works} ? 'ready active' : 'faulty failed') } mapped()) if $args[0] eq 'show';
@@ -104,19 +114,30 @@ sub step ($code) { return sub (@args) { $steps-- > 0 ? $code->(@args) : die "kil
     *Isergate::Host::run = step(\&command);
     *Isergate::Host::write_file = *Isergate::Restore::write_file = step(\&attribute);
     *Isergate::Host::await_map = *Isergate::Restore::await_map = sub (@) { return };    # it needs a block device
+    *Isergate::Host::interface_to = sub (@) { return $route };
     *Isergate::Restore::wait_for = sub ($seconds, $condition) { return $condition->(0) };
 }
 
 sub portal ($address, @transports) { return { node => substr($address, 0, 1), address => $address, transports => \@transports, online => 1 } }
 
+# Makes a RoCE host without sessions.
+sub new_host (@portals) {
+    ($root) = ($Isergate::Host::ROOT) = tempdir(CLEANUP => 1) =~ /(.*)/;
+    ($keys, $steps, $warnings, $route, $narrow, $logins, %records, %broken, %refused) = ('', 1e6, '', 'eth1', '', 0);
+    $portals = @portals ? \@portals : [map { portal($_, qw(iser tcp)) } qw(a:1 b:1)];
+    return put('sys/class/infiniband/a/ports/1/state' => '4: ACTIVE', 'sys/class/infiniband/a/ports/1/gid_attrs/ndevs/0' => 'eth1', 'run/x' => '');
+}
+
+sub add_disks ($setting = 'auto') {
+    Isergate::Host::add_disk(attachment($_), [attachment(0), attachment(1)], $setting) for 0, 1;
+    return;
+}
+
 # Makes a RoCE host with two disks, whose iSER login at the first node has failed.
 sub fall_back (@portals) {
-    ($root) = ($Isergate::Host::ROOT) = tempdir(CLEANUP => 1) =~ /(.*)/;
-    ($keys, $steps, $warnings, %records, %broken) = ('', 1e6, '');
-    $portals = @portals ? \@portals : [map { portal($_, qw(iser tcp)) } qw(a:1 b:1)];
+    new_host(@portals);
     %refused = ('iser a:1' => 1);
-    put('sys/class/infiniband/a/ports/1/state' => '4: ACTIVE');
-    Isergate::Host::add_disk(attachment($_), [attachment(0), attachment(1)], 'auto') for 0, 1;
+    add_disks();
     %refused = ();
     return;
 }
@@ -191,6 +212,53 @@ for (my ($limit, $killed) = (1, 1); $killed; $limit++) {
     $steps = 1e6;
     restore();
     has_sessions($ISER, "killed after step $limit");
+}
+
+my $TCP = 'tcp a:1 1/3, tcp b:1 1/3';
+for my $case (
+    ['all works', sub { }, $ISER, 2, qr/\A\z/],
+    ['another network', sub { $route = 'eth2' }, $TCP, 2, qr/\A\z/],
+    ['one MTU is wrong', sub { $narrow = 'b:1' }, $TCP, 4, qr/\A.*a large read from b:1 has failed.*\n\z/],
+    ['every login fails', sub { %refused = ('iser a:1' => 1, 'iser b:1' => 1) }, $TCP, 4, qr/\A.*no login has succeeded.*\n\z/],
+) {
+    my ($name, $fault, $sessions, $count, $says) = @$case;
+    new_host();
+    $fault->();
+    add_disks();
+    ok(!restore(), "$name: no work is left");
+    has_sessions($sessions, "$name: a new host");
+    is($logins, $count, "$name: the logins");
+    like($warnings, $says, "$name: the warnings");
+}
+
+new_host();
+add_disks('tcp');
+remove_tree("$root/var");    # as with an earlier release
+add_disks();
+restore();
+has_sessions($TCP, 'a TCP host is not moved');
+like($warnings, qr/\A.*iSER is available.*\n\z/, 'it is told once');
+forget_sessions();
+add_disks();
+has_sessions($TCP, 'nor is it moved by a reboot');
+
+new_host();
+add_disks();
+forget_sessions();
+$route = 'eth2';
+add_disks();
+has_sessions($TCP, 'an iSER host without its route');
+$route = 'eth1';
+restore();
+has_sessions($ISER, 'it returns with the route');
+
+for (my ($limit, $killed) = (1, 1); $killed; $limit++) {
+    new_host();
+    ($narrow, $steps) = ('a:1', $limit);
+    $killed = !eval { add_disks(); $steps >= 0 };
+    $steps = 1e6;
+    add_disks();
+    has_sessions($TCP, "a trial killed after step $limit");
 }
 
 done_testing();

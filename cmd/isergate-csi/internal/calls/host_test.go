@@ -376,6 +376,9 @@ func TestHostXFSAndLatePath(t *testing.T) {
 	r.finish(d.id, clone.id)
 }
 
+// forgetTransport makes the host a new one.
+func (r *rig) forgetTransport() { r.shell("rm -rf /var/lib/isergate-csi") }
+
 // The gateway has only software iWARP.
 func TestHostFabrics(t *testing.T) {
 	r := newHostRig(t)
@@ -385,8 +388,10 @@ func TestHostFabrics(t *testing.T) {
 		iserLogins      int
 	}{
 		{"rxe test0 eth0", "iscsi_tcp", 0},
+		{"siw test0 lo", "iscsi_tcp", 0}, // on another network
 		{"siw test0 eth0", "iscsi_iser", portals},
 	} {
+		r.forgetTransport()
 		r.shell("soft_rdma " + c.adapter + "; until_true 60 grep ACTIVE /sys/class/infiniband/test0/ports/1/state")
 		before := r.node.logged("-I iser --login")
 		d.up()
@@ -394,6 +399,7 @@ func TestHostFabrics(t *testing.T) {
 		if n := r.node.logged("-I iser --login") - before; n != c.iserLogins || drivers != strings.Repeat(c.driver+"\n", portals) {
 			t.Errorf("%s: %d iSER logins, and sessions over %q", c.adapter, n, drivers)
 		}
+		d.reports()
 		if i > 0 {
 			d.holds(i - 1)
 		}
@@ -402,6 +408,7 @@ func TestHostFabrics(t *testing.T) {
 		r.hostIsClean()
 		r.shell("rdma link delete test0")
 	}
+	r.forgetTransport()
 	r.finish(d.id)
 }
 

@@ -55,22 +55,47 @@ func (d *disk) writeUntilSessions(want ...string) {
 	d.Logf("%d rounds of I/O", rounds)
 }
 
-// The host's adapter is on the wrong network at first, so iSER logins fail.
+// iSER logins work, but large reads hang.
+func TestHostNarrowLink(t *testing.T) {
+	r := newHostRig(t)
+	r.shell("soft_rdma siw test0 eth0; until_true 60 grep ACTIVE /sys/class/infiniband/test0/ports/1/state")
+	d := r.disk(request("disk", mib, block(single)))
+	d.up()
+	if n := r.node.logged("-I iser --login"); n != portals {
+		t.Errorf("the trial made %d logins, want %d", n, portals)
+	}
+	d.writeUntilSessions(slices.Repeat([]string{"iscsi_tcp 1 3 1"}, portals)...)
+	check(t, d.write(1))
+	d.holds(1)
+	d.reports()
+	d.down()
+	r.hostIsClean()
+	r.finish(d.id)
+}
+
+// An iSER host starts with its adapter on the wrong network, and returns to iSER when that is corrected.
 func TestHostFallback(t *testing.T) {
 	r := newHostRig(t)
 	addAdapter := func(network string) {
 		r.shell("soft_rdma siw test0 " + network + "; until_true 60 grep ACTIVE /sys/class/infiniband/test0/ports/1/state")
 	}
-	addAdapter("lo")
 	d, idle := r.disk(request("disk", mib, block(single))), r.disk(request("idle", mib, block(single)))
+	r.forgetTransport()
+	defer r.forgetTransport()
+	addAdapter("eth0")
+	d.up()
+	d.down()
+	r.shell("rdma link delete test0")
+	addAdapter("lo")
 	d.up()
 	idle.up()
 	check(t, idle.write(1))
 	d.writeUntilSessions(slices.Repeat([]string{"iscsi_tcp 1 3 1"}, portals)...)
-	d.reports("WrongTransport")
+	d.reports()
 
 	r.shell("rdma link delete test0")
 	addAdapter("eth0")
+	r.node.restart() // or it would trust its list of ports for minutes
 	d.writeUntilSessions(slices.Repeat([]string{"iscsi_iser 1 3 1"}, portals)...)
 	d.reports()
 	if n := pathCount(); n != 2*portals {

@@ -1,6 +1,6 @@
 // Package host connects a Linux host to disks: one iSCSI session per portal, one SCSI device per
-// session, and a multipath map over them. The kernel holds all state, so every method can be
-// repeated after an interruption.
+// session, and a multipath map over them. The kernel holds all state but the choice of a transport,
+// so every method can be repeated after an interruption.
 package host
 
 import (
@@ -16,12 +16,13 @@ import (
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/verbs"
 )
 
 // The values of Options.Transport.
 const (
-	Auto = "auto" // iSER if the host is on a portal's fabric, with TCP while a login fails
+	Auto = "auto" // the one that the host has used; for a new host, iSER if a trial succeeds
 	ISER = "iser"
 	TCP  = "tcp"
 )
@@ -60,27 +61,31 @@ type Host struct {
 	execute   func(ctx context.Context, program string, args ...string) ([]byte, error)
 	writeFile func(file string, text []byte, mode os.FileMode) error
 	readLinks func() []verbs.Link
+	portsTo   func(address string) []fabric.Port
+	readPath  func(context.Context, path) error
 
 	// replacing is held while a session is replaced, and shared by the calls that change a disk's
 	// devices. Take it before turn.
 	replacing sync.RWMutex
 	attempts  map[[3]string]attempt // Restore's, by target, portal and purpose
 
-	linksMu   sync.Mutex // guards the two fields below
-	links     []verbs.Link
+	linksMu   sync.Mutex   // guards the three fields below
+	links     []verbs.Link // the active ones
+	reached   reach
 	linksRead time.Time
 
 	// turn is a lock that a context can give up on. It guards logins, logouts, scans and the fields below.
 	turn       chan struct{}
 	configured bool
 	failed     map[[2]string]time.Time // the last failed login or probe, by target and portal
+	warned     map[[2]string]bool      // by target and message
 }
 
 // New returns a Host. It changes nothing until the first Connect or Restore.
 func New(o Options) *Host {
 	return &Host{
-		Options: o, execute: execute, writeFile: os.WriteFile, readLinks: verbs.Links,
-		attempts: map[[3]string]attempt{}, turn: make(chan struct{}, 1), failed: map[[2]string]time.Time{},
+		Options: o, execute: execute, writeFile: os.WriteFile, readLinks: verbs.Links, portsTo: portsTo, readPath: readPath,
+		attempts: map[[3]string]attempt{}, turn: make(chan struct{}, 1), failed: map[[2]string]time.Time{}, warned: map[[2]string]bool{},
 	}
 }
 
@@ -108,7 +113,11 @@ func (h *Host) Connect(ctx context.Context, a api.Attachment) (Device, error) {
 				return err
 			}
 		}
+		if err := h.tryISERLocked(ctx, a); err != nil {
+			return err
+		}
 		loginErr := h.loginLocked(ctx, a)
+		h.noteTransportLocked(a)
 		paths, err = h.scanLocked(a)
 		if err = errors.Join(loginErr, err); len(paths) == 0 {
 			if err == nil {

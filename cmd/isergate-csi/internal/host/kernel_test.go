@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/verbs"
 )
 
@@ -23,6 +24,9 @@ type kernel struct {
 	*testing.T
 	portals []api.Path
 	links   []verbs.Link
+	routed  string // the device through which all routes leave
+	narrow  string // a portal from which large reads fail
+	log     strings.Builder
 	conf    map[string]string            // iscsid.conf
 	records map[string]map[string]string // by portal, for one transport at a time
 	refused map[string]bool              // logins, by "TRANSPORT PORTAL"
@@ -58,8 +62,16 @@ func newKernel(t *testing.T) *kernel {
 }
 
 func (k *kernel) host(transport string) *Host {
-	h := New(Options{Transport: transport, Log: slog.New(slog.DiscardHandler)})
-	h.execute, h.writeFile, h.readLinks = k.execute, k.writeFile, func() []verbs.Link { return k.links }
+	h := New(Options{Transport: transport, Log: slog.New(slog.NewTextHandler(&k.log, nil))})
+	h.execute, h.writeFile, h.readLinks = k.execute, k.writeFile, func() []verbs.Link { return slices.Clone(k.links) }
+	h.portsTo = func(string) []fabric.Port { return []fabric.Port{{Device: k.routed}} }
+	h.readPath = func(_ context.Context, p path) error {
+		defer k.onStep()
+		if k.narrow == p.session.portal() {
+			return os.ErrDeadlineExceeded
+		}
+		return nil
+	}
 	return h
 }
 
@@ -239,6 +251,10 @@ func (k *kernel) iscsiadm(args []string) (string, error) {
 		return "", os.RemoveAll(string(s))
 	}
 	portal, iface := option("-p"), option("-I")
+	if portal == "" {
+		k.forgetSessions()
+		return "", nil
+	}
 	if option("-o") == "new" {
 		k.records[portal] = maps.Clone(k.conf)
 		k.records[portal]["iface"] = iface
@@ -267,4 +283,10 @@ func (k *kernel) iscsiadm(args []string) (string, error) {
 		out += name + " = " + value + "\n"
 	}
 	return out, nil
+}
+
+// forgetSessions leaves the host as a logout from all portals, or a reboot, does.
+func (k *kernel) forgetSessions() {
+	k.check(os.RemoveAll(root + "/sys"))
+	clear(k.records)
 }

@@ -34,7 +34,10 @@ func (h *Host) Restore(ctx context.Context, a api.Attachment) error {
 	if len(sessionsOf(a.Target)) == 0 {
 		return nil
 	}
-	failures := []error{h.locked(ctx, func() error { return h.configureLocked(ctx) })}
+	failures := []error{h.locked(ctx, func() error {
+		h.noteTransportLocked(a)
+		return h.configureLocked(ctx)
+	})}
 	for _, r := range h.plan(a, linkInterval).routes {
 		right, wrong := r.sessions(a.Target)
 		for _, old := range wrong {

@@ -86,15 +86,8 @@ func TestRestoreFollowsTheSetting(t *testing.T) {
 		k.check(h.Restore(k.Context(), a))
 		k.has("tcp a:1 1/3", "tcp b:1 1/3")
 
-		links := k.links
-		k.links, h = nil, k.host(Auto)
-		if transport, n := h.WrongPaths(a); transport != TCP || n != 0 {
-			k.Errorf("without an adapter, %d paths are not on %s", n, transport)
-		}
 		clear(k.refused)
-		k.links = links
-		time.Sleep(linkInterval)
-		k.check(h.Restore(k.Context(), a))
+		k.check(k.host(ISER).Restore(k.Context(), a))
 		k.has("iser a:1 1/3", "iser b:1 1/3")
 
 		k.links = nil // the port goes down

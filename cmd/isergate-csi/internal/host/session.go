@@ -162,6 +162,11 @@ func (h *Host) logoutIfUnusedLocked(ctx context.Context, target string) error {
 	if slices.ContainsFunc(sessionsOf(target), func(s session) bool { return len(s.paths("*")) > 0 }) {
 		return nil
 	}
+	return h.logout(ctx, target)
+}
+
+// logout ends all sessions to a target, and deletes their records.
+func (h *Host) logout(ctx context.Context, target string) error {
 	for _, action := range []string{"--logout", "--op=delete"} {
 		if err := h.run(ctx, "iscsiadm", "-m", "node", "-T", target, action); err != nil && exitStatus(err) != noSuchObject {
 			return err

@@ -2,10 +2,12 @@ package host
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/isergate/isergate/gateway/api"
+	"github.com/isergate/isergate/internal/fabric"
 	"github.com/isergate/isergate/iser/verbs"
 )
 
@@ -30,39 +32,48 @@ type route struct {
 	doubtful bool
 }
 
-// chooseTransport decides once for the whole host. Auto means iSER if an active port is on the
-// fabric of a portal. A portal with unknown fabrics, as on an offline node, counts only if all
-// are unknown.
-func chooseTransport(setting string, portals []api.Path, links []verbs.Link) string {
+// reach has the fabrics of the active RDMA ports through which each portal's route leaves, by address.
+type reach map[string][]string
+
+// chooseTransport decides once for the whole host. With Auto, a host that has an iSER session remains
+// an iSER host while its port is down. No other is moved to iSER: a new host gets there by a trial.
+func chooseTransport(setting string, portals []api.Path, r reach, past history) string {
 	if setting != Auto {
 		return setting
 	}
-	anyKnown := slices.ContainsFunc(portals, func(p api.Path) bool { return offers(p, ISER) && p.Fabrics != nil })
-	for _, p := range portals {
-		counts := p.Fabrics != nil || !anyKnown
-		if counts && sharesFabric(p, links) {
-			return ISER
-		}
+	hasTCP := slices.ContainsFunc(portals, func(p api.Path) bool { return offers(p, TCP) })
+	expectsISER := past.remembered == ISER || !hasTCP
+	returnsToISER := expectsISER && r.candidates(portals) != nil
+	if past.usesISER() || returnsToISER {
+		return ISER
 	}
 	return TCP
 }
 
 func offers(p api.Path, transport string) bool { return slices.Contains(p.Transports, transport) }
 
-func sharesFabric(p api.Path, links []verbs.Link) bool {
-	return offers(p, ISER) && slices.ContainsFunc(links, func(l verbs.Link) bool {
-		matches := p.Fabrics == nil || slices.Contains(p.Fabrics, l.Type)
-		return l.Active && matches
+// candidates returns the portals at which iSER should work. One with unknown fabrics, as on an offline
+// node, counts only if all are unknown.
+func (r reach) candidates(portals []api.Path) (addresses []string) {
+	anyKnown := slices.ContainsFunc(portals, func(p api.Path) bool { return offers(p, ISER) && p.Fabrics != nil })
+	for _, p := range portals {
+		counts := p.Fabrics != nil || !anyKnown
+		if counts && r.sharesFabric(p) {
+			addresses = append(addresses, p.Address)
+		}
+	}
+	return addresses
+}
+
+func (r reach) sharesFabric(p api.Path) bool {
+	return offers(p, ISER) && slices.ContainsFunc(r[p.Address], func(own string) bool {
+		return p.Fabrics == nil || slices.Contains(p.Fabrics, own)
 	})
 }
 
-// makePlan returns the plan for a setting. With Auto, a host that has an iSER session remains an
-// iSER host while its port is down.
-func makePlan(setting string, portals []api.Path, links []verbs.Link, hasISER bool) plan {
-	p := plan{transport: chooseTransport(setting, portals, links)}
-	if setting == Auto && hasISER {
-		p.transport = ISER
-	}
+// makePlan returns the plan for a setting.
+func makePlan(setting string, portals []api.Path, reached reach, past history) plan {
+	p := plan{transport: chooseTransport(setting, portals, reached, past)}
 	var nodes []string
 	byNode := map[string][]api.Path{}
 	for _, portal := range portals {
@@ -88,10 +99,10 @@ func makePlan(setting string, portals []api.Path, links []verbs.Link, hasISER bo
 		}
 		if setting == Auto && p.transport == ISER {
 			r.fallback = addresses(func(portal api.Path) bool { return offers(portal, TCP) })
-			shared := addresses(func(portal api.Path) bool { return sharesFabric(portal, links) })
-			r.doubtful = shared == nil
-			if shared != nil {
-				r.wanted = shared
+			r.wanted = addresses(reached.sharesFabric)
+			if r.wanted == nil {
+				r.wanted = addresses(func(portal api.Path) bool { return offers(portal, ISER) && reached[portal.Address] != nil })
+				r.doubtful = true
 			}
 		}
 		p.routes = append(p.routes, r)
@@ -102,15 +113,38 @@ func makePlan(setting string, portals []api.Path, links []verbs.Link, hasISER bo
 // plan returns the plan for an attachment's target, from RDMA ports that were read within maxAge.
 func (h *Host) plan(a api.Attachment, maxAge time.Duration) plan {
 	if h.Transport != Auto {
-		return makePlan(h.Transport, a.Portals, nil, false)
+		return makePlan(h.Transport, a.Portals, nil, history{})
 	}
-	hasISER := slices.ContainsFunc(sessionsOf(a.Target), func(s session) bool { return s.transport() == ISER })
+	return makePlan(Auto, a.Portals, h.reach(a.Portals, maxAge), historyOf(a.Target))
+}
+
+// reach returns how the portals are reached, from ports and routes that were read within maxAge.
+func (h *Host) reach(portals []api.Path, maxAge time.Duration) reach {
 	h.linksMu.Lock()
 	defer h.linksMu.Unlock()
 	if time.Since(h.linksRead) >= maxAge {
-		h.links, h.linksRead = h.readLinks(), time.Now()
+		h.links = slices.DeleteFunc(h.readLinks(), func(l verbs.Link) bool { return !l.Active })
+		h.reached, h.linksRead = reach{}, time.Now()
 	}
-	return makePlan(Auto, a.Portals, h.links, hasISER)
+	for _, p := range portals {
+		_, known := h.reached[p.Address]
+		if known || len(h.links) == 0 {
+			continue
+		}
+		var fabrics []string
+		ports := h.portsTo(p.Address)
+		for _, l := range h.links {
+			if slices.Contains(ports, fabric.Port{Device: l.Device, Number: l.Port}) {
+				fabrics = append(fabrics, l.Type)
+			}
+		}
+		h.reached[p.Address] = fabrics
+	}
+	return maps.Clone(h.reached)
+}
+
+func portsTo(address string) []fabric.Port {
+	return fabric.System.Carrying(fabric.InterfaceTo(address))
 }
 
 // sessions returns the sessions to the route's node: those with the host's transport, and the others.

@@ -9,9 +9,10 @@ import (
 	"github.com/isergate/isergate/iser/verbs"
 )
 
+// The host has used iSER before, but has no session now.
 func TestPlan(t *testing.T) {
 	both, roce, iwarp := []string{ISER, TCP}, []string{verbs.RoCE}, []string{verbs.IWARP}
-	links := []verbs.Link{{Type: verbs.InfiniBand}, {Type: verbs.RoCE, Active: true}}
+	links := reach{"a": roce, "a1": roce, "a2": roce, "b": roce}
 	at := func(address string, transports, fabrics []string) api.Path {
 		return api.Path{Node: address[:1], Address: address, Transports: transports, Fabrics: fabrics}
 	}
@@ -19,7 +20,7 @@ func TestPlan(t *testing.T) {
 	for _, c := range []struct {
 		name, setting string
 		portals       []api.Path
-		links         []verbs.Link
+		links         reach
 		want          string // the transport, and each node's wanted portals and fallback; ? marks a doubtful node
 	}{
 		{"shared fabric", Auto, []api.Path{at("a", both, []string{verbs.IWARP, verbs.RoCE})}, links, "iser [a][a]"},
@@ -28,6 +29,7 @@ func TestPlan(t *testing.T) {
 		{"shared fabric and an offline node", Auto, []api.Path{at("a", both, roce), at("b", both, nil)}, links, "iser [a][a] [b][b]"},
 		{"a node without its adapter", Auto, []api.Path{at("a", both, roce), at("b", both, iwarp)}, links, "iser [a][a] [b][b]?"},
 		{"port down", Auto, []api.Path{at("a", both, []string{verbs.InfiniBand})}, links, "tcp [a][]"},
+		{"a node on another network", Auto, []api.Path{at("a", both, roce), at("c", both, roce)}, links, "iser [a][a] [][c]?"},
 		{"no fabric", Auto, []api.Path{at("a", both, []string{})}, links, "tcp [a][]"},
 		{"older gateway", Auto, []api.Path{at("a", both, nil)}, links, "iser [a][a]"},
 		{"no adapter", Auto, []api.Path{at("a", both, nil)}, nil, "tcp [a][]"},
@@ -40,7 +42,7 @@ func TestPlan(t *testing.T) {
 		{"forced iSER", ISER, []api.Path{at("a", both, iwarp)}, links, "iser [a][]"},
 		{"forced TCP", TCP, []api.Path{at("a", both, roce)}, links, "tcp [a][]"},
 	} {
-		p := makePlan(c.setting, c.portals, c.links, false)
+		p := makePlan(c.setting, c.portals, c.links, history{remembered: ISER})
 		got := []string{p.transport}
 		for _, r := range p.routes {
 			got = append(got, fmt.Sprintf("%v%v%s", r.wanted, r.fallback, map[bool]string{true: "?"}[r.doubtful]))

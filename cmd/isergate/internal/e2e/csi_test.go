@@ -66,10 +66,12 @@ type csiHost struct {
 	command string
 }
 
-func newCSIHost(t *testing.T) csiHost {
+func newCSIHost(t *testing.T) csiHost { return newCSIHostOf(t, (*driverSite).startForGuest) }
+
+func newCSIHostOf(t *testing.T, start func(*driverSite) *nodes) csiHost {
 	dir, site := csiPrograms(t), newDriverSite(t)
 	guest := bootMultipathHost(t)
-	token := site.startForGuest().all[0].csiToken()
+	token := start(site).all[0].csiToken()
 	for _, file := range []string{dir + "/isergate-csi", dir + "/csi-sanity", dir + "/calls.test", site.ca(), chart + "/../talos.yaml"} {
 		guest.Upload(file, "/run/"+filepath.Base(file))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/internal/testtier"
 	"github.com/isergate/isergate/iser/lab"
+	"github.com/isergate/isergate/iser/lab/labtest"
 )
 
 const proxmoxSource = repoRoot + "/deploy/proxmox"
@@ -30,17 +31,22 @@ func TestProxmoxSessions(t *testing.T) {
 	must(t, "env", "-C", proxmoxSource, "perl", "-T", "-Ilib", "t/restore.t")
 }
 
+func bootProxmoxHost(t *testing.T) *labtest.Guest {
+	guest := bootMultipathHost(t, "perl", "libio-socket-ssl-perl", "libjson-perl", "libjson-xs-perl")
+	guest.Run("rnic\n" + installDeployFile(t, "proxmox/multipath.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
+	return guest
+}
+
 // The plugin's calls in a guest with multipathd. ISERGATE_CYCLES sets the number of cycles.
 func TestLinuxProxmox(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
-	guest := bootMultipathHost(t, "perl", "libio-socket-ssl-perl", "libjson-perl", "libjson-xs-perl")
+	guest := bootProxmoxHost(t)
 	site := newDriverSite(t)
 	c := site.startForGuest()
 	token := c.all[0].scopedToken("pve-", "1GiB")
 
 	site.install(guest, proxmoxSource)
-	guest.Run("rnic\n" + installDeployFile(t, "proxmox/multipath.conf", "/etc/multipath/conf.d") + "multipathd reconfigure")
 	part := func(t *testing.T, args ...any) {
 		t.Helper()
 		urls := strings.ReplaceAll(site.urls(), "127.0.0.1", lab.Host)
@@ -56,8 +62,16 @@ func TestLinuxProxmox(t *testing.T) {
 		part(t, "cycles", driverCycles(200), 1)
 		part(t, "cycles", 3, 3)
 	})
+	run("recovery", func(t *testing.T) {
+		part(t, "other-network")
+		hosts := c.all[0].run("host", "list", "--output", "json")
+		if !strings.Contains(hosts, `"tcp"`) || strings.Contains(hosts, "wrong_transport") {
+			t.Errorf("want a host whose TCP paths are right:\n%s", hosts)
+		}
+		part(t, "recovery")
+	})
 	for _, name := range []string{
-		"transports", "recovery", "timers", "blacklists", "operations", "streams", "killed-activation", "abandoned-activation", "killed-changes",
+		"transports", "timers", "blacklists", "operations", "streams", "killed-activation", "abandoned-activation", "killed-changes",
 	} {
 		run(name, func(t *testing.T) { part(t, name) })
 	}

@@ -1,8 +1,8 @@
 package Isergate::Host;
 
 # The host's side of a disk: iSCSI sessions, one SCSI device per session, a multipath map, and a link
-# to the map. The kernel holds all state, so each function can be repeated after an interruption.
-# Call those that change something within "locked".
+# to the map. The kernel holds all state but the choice of a transport, so each function can be
+# repeated after an interruption. Call those that change something within "locked".
 
 use v5.36;
 
@@ -13,14 +13,15 @@ use File::Glob qw(bsd_glob);
 use File::Path qw(make_path);
 use IPC::Open3 qw(open3);
 use List::Util qw(any first uniq);
+use Socket qw(getaddrinfo getnameinfo NI_NUMERICHOST NIx_NOSERV SOCK_DGRAM);
 use Time::HiRes qw(sleep);
 
-use Isergate::Transport qw(choose_transport is_at routes);
+use Isergate::Transport qw(candidates choose_transport is_at is_new routes $ON_TRIAL);
 
 our @EXPORT_OK = qw(
-    add_disk await_map checked device disk_locked down_portals fabrics files has_default_timers host_file host_routes
+    add_disk await_map checked device disk_locked down_portals files has_default_timers host_file host_routes
     host_transport iface_of initiator linked_naa locked login logout_if_unused map_of must_run on_record paths
-    portal_address read_file read_timers remove_disk scan_lun sessions set_link targets_of wait_for write_file
+    portal_address rdma_ports read_file read_timers remove_disk scan_lun sessions set_link targets_of wait_for write_file
     write_record
 );
 
@@ -28,6 +29,11 @@ our @EXPORT_OK = qw(
 our $ROOT = '';
 
 my $NO_SUCH_OBJECT = 21;    # exit status of iscsiadm
+
+# A login needs only small packets. RoCE does not negotiate the MTU, so only a large read shows that it
+# is the same all the way. The kernel repeats a read that hangs until the logout, so dd is left behind.
+my $TRIAL_SECONDS = 20;
+my $TRIAL_READ = 'until [ -b "$0" ]; do sleep 0.1; done; dd if="$0" bs=256k count=1 iflag=direct >/dev/null 2>&1 & wait $!';
 
 # These let the host leave a node that has stopped answering within seconds. A value other than
 # open-iscsi's default is an administrator's. The attribute shows a connection's value in sysfs.
@@ -224,22 +230,127 @@ sub login ($target, $portal, $transport, $chap, $timers = undef) {
     return "$address over $transport: " . ($text =~ s/\s*\n/; /gr);
 }
 
-# Returns the fabrics of this host's active RDMA ports, as the gateway names them.
-sub fabrics () {
-    my @ports = grep { read_file("$_/state") =~ /\bACTIVE\z/ } files("$ROOT/sys/class/infiniband/*/ports/*");
-    return map {
-        read_file("$_/../../node_type") =~ /RNIC\z/ ? 'iWARP' : read_file("$_/link_layer") eq 'InfiniBand' ? 'InfiniBand' : 'RoCE'
-    } @ports;
+# Returns this host's active RDMA ports, each with its interfaces and its fabric as the gateway names it.
+sub rdma_ports () {
+    my @ports;
+    for my $dir (grep { read_file("$_/state") =~ /\bACTIVE\z/ } files("$ROOT/sys/class/infiniband/*/ports/*")) {
+        my $fabric = read_file("$dir/../../node_type") =~ /RNIC\z/ ? 'iWARP' : read_file("$dir/link_layer") eq 'InfiniBand' ? 'InfiniBand' : 'RoCE';
+        push @ports, { fabric => $fabric, interfaces => [interfaces_of($dir, $fabric)] };
+    }
+    return @ports;
 }
 
+# The table of GIDs names no interface on InfiniBand, nor for siw on Linux 6.1, whose GID is a MAC address.
+sub interfaces_of ($port, $fabric) {
+    my @named = uniq grep { length } map { read_file($_) } files("$port/gid_attrs/ndevs/*");
+    return @named if @named;
+    my ($number) = $port =~ /(\d+)\z/;
+    my @dirs = grep { read_file("$_/dev_port") eq $number - 1 } files("$port/../../device/net/*");
+    if ($fabric eq 'iWARP') {
+        my $mac = substr read_file("$port/gids/0") =~ tr/://dr, 0, 12;
+        push @dirs, grep { $mac =~ /[^0]/ && read_file("$_/address") =~ tr/://dr eq $mac } files("$ROOT/sys/class/net/*");
+    }
+    return uniq map { s{.*/}{}r } @dirs;
+}
+
+# Returns an interface and those below it, such as the ports of a bond.
+sub stack_of ($name) { return ($name, map { stack_of(s{.*/lower_}{}r) } files("$ROOT/sys/class/net/$name/lower_*")) }
+
+# Returns the interface through which a portal is reached, or that has its address. It may be undef.
+sub interface_to ($portal) {
+    my (undef, $found) = getaddrinfo(portal_address($portal) =~ s/:\d+\z//r =~ tr/[]//dr, '', { socktype => SOCK_DGRAM });
+    my (undef, $numeric) = $found ? getnameinfo($found->{addr}, NI_NUMERICHOST, NIx_NOSERV) : ();
+    my ($ip) = ($numeric // '') =~ /\A([[:xdigit:].:]+)/ or return;
+    my (undef, $route) = run(qw(ip -o route get), $ip);
+    my ($name) = $route =~ /\Alocal / ? (run(qw(ip -o address show to), $ip))[1] =~ /\A\d+: ([^\s\/]+)/a : $route =~ / dev ([^\s\/]+)/a;
+    return $name;
+}
+
+# Returns the fabrics of the active RDMA ports through which each portal's route leaves, by address.
+sub reach (@portals) {
+    my @ports = rdma_ports() or return {};
+    my %reach;
+    for my $portal (@portals) {
+        my %used = map { $_ => 1 } map { stack_of($_) } interface_to($portal) // ();
+        $reach{ $portal->{address} } = [map { $_->{fabric} } grep { any { $used{$_} } $_->{interfaces}->@* } @ports];
+    }
+    return \%reach;
+}
+
+# This file keeps the host's transport through a logout and a reboot.
+sub history_file ($target) { return "$ROOT/var/lib/isergate-proxmox/" . checked('target', $target, qr/\w[\w.:-]*/a) . '.transport' }
+
+sub remember ($target, $transport) {
+    my $file = history_file($target);
+    return if read_file($file) eq $transport;
+    eval { make_path(dirname($file)); write_file($file, "$transport\n"); 1 } or warn $@;    # the sessions still keep the choice
+    return;
+}
+
+# Returns the facts that Isergate::Transport decides by.
 sub host_facts ($attachment, $setting) {
-    return ($setting, $attachment->{portals}, [$setting eq 'auto' ? fabrics() : ()], [sessions($attachment->{target})]);
+    my ($target, $portals) = $attachment->@{qw(target portals)};
+    return {
+        setting => $setting,
+        portals => $portals,
+        reach => $setting eq 'auto' ? reach(@$portals) : {},
+        sessions => [sessions($target)],
+        remembered => read_file(history_file($target)),
+    };
 }
 
 # Returns the transport that this host is meant to use for an attachment.
 sub host_transport ($attachment, $setting) { return choose_transport(host_facts($attachment, $setting)) }
 
 sub host_routes ($attachment, $setting) { return routes(host_facts($attachment, $setting)) }
+
+# Returns why iSER does not work at some portals, or nothing. One login is enough, but each must pass a large read.
+sub trial ($target, $attachment, $lun, @portals) {
+    my @lacking = grep { my $portal = $_; !any { is_at($_, $portal) } sessions($target) } @portals;
+    my @failures = map { login($target, $_, 'iser', $attachment->{chap}) } @lacking;
+    my @sessions = sessions($target) or return join '; ', 'no login has succeeded', @failures;
+    for my $session (@sessions) {
+        scan_lun($session, $lun);
+        my $disk;
+        wait_for($TRIAL_SECONDS, sub (@) { ($disk) = map { m{(\w+)\z}a } files("$session->{dir}/device/target*/*:*:*:$lun/block/*") });
+        my ($status) = $disk ? run('timeout', $TRIAL_SECONDS, qw(bash -c), $TRIAL_READ, "/dev/$disk") : 1;
+        return "a large read from $session->{portal} has failed: compare the MTUs of this host, the switches and the gateway" if $status;
+    }
+    return;
+}
+
+# Returns whether the host has been told about iSER since it booted, and notes that it has now.
+sub was_told ($target) {
+    my $file = "$ROOT/run/isergate-proxmox.$target.told";
+    return 1 if -e $file;
+    write_file($file, '');
+    return 0;
+}
+
+# Lets a new host with the setting 'auto' choose. It leaves iSER sessions if the trial succeeds.
+# Otherwise it leaves none, and the host uses TCP.
+sub try_iser ($target, $attachment, $lun, $setting) {
+    my $host = host_facts($attachment, $setting);
+    return if $setting ne 'auto' || !is_new($host) || choose_transport($host) eq 'iser';
+    my @portals = candidates($host) or return;
+    remember($target, $ON_TRIAL);
+    my ($failure) = trial($target, $attachment, $lun, @portals) or return remember($target, 'iser');
+    warn "isergate: using TCP, because a trial of iSER has failed: $failure\n";
+    was_told($target);
+    return logout($target);
+}
+
+# Remembers the transport that is in use, and tells a TCP host if it could use iSER.
+sub note_transport ($target, $attachment, $setting) {
+    my $host = host_facts($attachment, $setting);
+    my $transport = choose_transport($host);
+    my $awaits_adapter = $setting eq 'auto' && $host->{remembered} eq 'iser';
+    return if $awaits_adapter || !any { $_->{transport} eq $transport } $host->{sessions}->@*;
+    remember($target, $transport);
+    return if $transport ne 'tcp' || !candidates($host) || was_told($target);
+    warn "isergate: iSER is available through this host's RDMA adapter, but the host keeps using TCP: to move it, set isergate-transport to iser\n";
+    return;
+}
 
 # Logs in at each node that lacks a session. Returns the reasons for those that still do. Replacing
 # a session that works is left to Isergate::Restore.
@@ -283,7 +394,11 @@ sub register ($naa) {
 
 sub logout_if_unused ($target) {
     $target = checked('target', $target, qr/\w[\w.:-]*/a);
-    return if paths(sessions($target));
+    return paths(sessions($target)) ? () : logout($target);
+}
+
+# Ends all sessions to a target, and deletes their records.
+sub logout ($target) {
     for my $action (['--logout'], [qw(-o delete)]) {
         my ($status, $text) = run(qw(iscsiadm -m node -T), $target, @$action);
         die "isergate: cannot log out of $target: $text\n" if $status && $status != $NO_SUCH_OBJECT;
@@ -305,7 +420,9 @@ sub add_disk ($attachment, $attached, $transport) {
     }
 
     register($naa);
+    try_iser($target, $attachment, $lun, $transport);
     my @failures = login_all($target, $attachment, $transport);
+    note_transport($target, $attachment, $transport);
 
     # A new session also becomes a path of the disks that were active before.
     my @luns = uniq $lun, map { $_->{lun} } grep { $is_current->($_) } paths(sessions($target));

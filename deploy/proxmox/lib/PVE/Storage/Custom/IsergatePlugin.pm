@@ -17,8 +17,8 @@ use Time::HiRes ();
 
 use Isergate::Client;
 use Isergate::Host qw(
-    add_disk checked disk_locked down_portals fabrics files host_file host_transport initiator linked_naa locked
-    logout_if_unused map_of read_file remove_disk sessions set_link targets_of write_file
+    add_disk checked disk_locked down_portals files host_file host_transport initiator linked_naa locked
+    logout_if_unused map_of rdma_ports read_file remove_disk sessions set_link targets_of write_file
 );
 use Isergate::Restore qw(restore_sessions);
 use Isergate::Stream qw(read_size receive_disk send_disk);
@@ -377,7 +377,7 @@ sub check_transport ($storeid, $scfg) {
     my $file = host_file('/run/isergate-proxmox.' . storage_id($storeid) . '.transport');
     return if is_recent($file, $TRANSPORT_CHECK_SECONDS);
     my $setting = transport_setting($scfg);
-    my $current = join ' ', $setting, $setting eq 'auto' ? fabrics() : ();
+    my $current = join ' ', "$setting:", map { ($_->{fabric}, $_->{interfaces}->@*) } $setting eq 'auto' ? rdma_ports() : ();
     my $marker = missing_paths_marker($storeid);
     write_file($marker, '') if !-e $marker && read_file($file) ne $current && sessions();
     write_file($file, $current);
