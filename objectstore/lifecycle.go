@@ -112,8 +112,21 @@ func (b *s3Bucket) archiveTier(ctx context.Context) (string, error) {
 				return "an archive tier of Intelligent-Tiering", nil
 			}
 		}
-		if in.ContinuationToken = page.NextContinuationToken; aws.ToString(in.ContinuationToken) == "" {
+		in.ContinuationToken = page.NextContinuationToken
+		// A store that does not know the request may answer with a page of objects.
+		if aws.ToString(in.ContinuationToken) == "" || len(page.IntelligentTieringConfigurationList) == 0 {
 			return "", nil
 		}
 	}
+}
+
+// defaultsToStandard reports whether an upload that names no class gets the standard one. The only
+// other default is Intelligent-Tiering.
+func (b *s3Bucket) defaultsToStandard(ctx context.Context) (bool, error) {
+	out, err := b.client.GetBucketDefaultStorageClass(ctx, &s3.GetBucketDefaultStorageClassInput{Bucket: &b.loc.Bucket})
+	if err != nil {
+		return false, err
+	}
+	c := out.DefaultStorageClassConfiguration
+	return c != nil && c.DefaultStorageClass == types.BucketDefaultStorageClassStandard, nil
 }

@@ -75,7 +75,8 @@ func DetectRetention(ctx context.Context, b Bucket) (r Retention, failed error) 
 	if !ok {
 		return r, nil
 	}
-	r.MinAge = storeterms.OfEndpoint(aws.ToString(s.client.Options().BaseEndpoint), s.gcs).MinAge(s.upload.StorageClass)
+	store := storeterms.OfEndpoint(aws.ToString(s.client.Options().BaseEndpoint), s.gcs)
+	r.MinAge = store.MinAge(s.upload.StorageClass)
 	answered := func(setting string, err error) bool {
 		switch status, _, _ := httpStatus(err); {
 		case err == nil:
@@ -102,10 +103,28 @@ func DetectRetention(ctx context.Context, b Bucket) (r Retention, failed error) 
 			classes = append(classes, r.addRule(rule, s.root)...)
 		}
 	}
-	if slices.Contains(classes, intelligentTiering) {
-		if tier, err := s.archiveTier(ctx); answered("Intelligent-Tiering", err) && tier != "" {
-			r.Archives = tier
-		}
+	named := slices.Contains(classes, intelligentTiering)
+	usesDefault := s.upload.StorageClass == "" && !s.gcs
+	if !named && !usesDefault {
+		return r, failed
+	}
+	tier, err := s.archiveTier(ctx)
+	if named || store == storeterms.Amazon { // other stores refuse the unknown request in many ways
+		answered("Intelligent-Tiering", err)
+	}
+	if tier == "" {
+		return r, failed
+	}
+	if named {
+		r.Archives = tier
+		return r, failed
+	}
+	standard, err := s.defaultsToStandard(ctx)
+	status, _, _ := httpStatus(err)
+	if status == http.StatusForbidden { // the printed policy lacks the permission, which only this case needs
+		r.Archives = tier + " if that is the bucket's default class (to rule that out, set bucket.storage_class, or allow s3:GetBucketDefaultStorageClass)"
+	} else if answered("the default storage class", err) && !standard {
+		r.Archives = tier
 	}
 	return r, failed
 }

@@ -34,33 +34,44 @@ func TestDetectRetention(t *testing.T) {
 		return "<IntelligentTieringConfiguration>" + status + "<Filter>" + filter + "</Filter>" +
 			"<Tiering><AccessTier>ARCHIVE_ACCESS</AccessTier><Days>90</Days></Tiering></IntelligentTieringConfiguration>"
 	}
+	defaultClass := func(class string) string { return "<DefaultStorageClass>" + class + "</DefaultStorageClass>" }
 	tierArchived := archived("an archive tier of Intelligent-Tiering")
 	for name, c := range map[string]struct {
-		versioning, lock, lifecycle, tiering, class string
-		status                                      int // of the settings that are not given
-		want                                        string
+		versioning, lock, lifecycle, tiering, class, usual string
+		status                                             int // of the settings that are not given
+		want                                               string
 	}{
-		"plain":           {},
-		"not implemented": {status: 501},
-		"outage":          {status: 503},
-		"denied":          {status: 403, want: "no permission to read the settings for versioning, object lock, lifecycle"},
-		"versioned":       {versioning: enabled, want: forever},
-		"versions expire": {versioning: enabled, lifecycle: rule("<Prefix>site/</Prefix>", noncurrent), want: "versioning keeps deleted objects for 7 days"},
-		"another prefix":  {versioning: enabled, lifecycle: rule("<Prefix>logs/</Prefix>", noncurrent+current+moveTo("GLACIER")), want: forever},
-		"tagged objects":  {lifecycle: rule(tag, current+moveTo("GLACIER"))},
-		"delete markers":  {lifecycle: rule("", "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>")},
-		"expiry":          {lifecycle: rule("", current), want: expires},
-		"empty tag":       {lifecycle: rule("<Tag></Tag>", current), want: expires},
-		"marks of copies": {lifecycle: rule("<Prefix>site/incomplete/</Prefix>", current), want: expires},
-		"probe objects":   {lifecycle: rule("<Prefix>site/probe/</Prefix>", current)},
-		"deep archive":    {lifecycle: rule("", moveTo("STANDARD_IA")+moveTo("DEEP_ARCHIVE")), want: archived("DEEP_ARCHIVE")},
-		"large objects":   {lifecycle: rule("<And><Prefix>site/volumes/0</Prefix><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></And>", moveTo("GLACIER")), want: archived("GLACIER")},
-		"disabled":        {lifecycle: "<Rule><Status>Disabled</Status>" + moveTo("GLACIER") + "</Rule>"},
-		"online class":    {lifecycle: rule("", moveTo("GLACIER_IR"))},
-		"old versions":    {lifecycle: rule("", strings.ReplaceAll(moveTo("GLACIER"), "Transition", "NoncurrentVersionTransition"))},
-		"own class":       {lifecycle: rule("", moveTo("tape")), want: `a lifecycle rule moves current objects to the unknown storage class "tape"`},
-		"tier by class":   {class: "INTELLIGENT_TIERING", tiering: tiering(enabled, ""), want: tierArchived},
-		"tier by rule":    {lifecycle: rule("", moveTo("INTELLIGENT_TIERING")), tiering: tiering(enabled, "<Prefix>site</Prefix>"), want: tierArchived},
+		"plain":            {},
+		"not implemented":  {status: 501},
+		"outage":           {status: 503},
+		"denied":           {status: 403, want: "no permission to read the settings for versioning, object lock, lifecycle"},
+		"versioned":        {versioning: enabled, want: forever},
+		"versions expire":  {versioning: enabled, lifecycle: rule("<Prefix>site/</Prefix>", noncurrent), want: "versioning keeps deleted objects for 7 days"},
+		"another prefix":   {versioning: enabled, lifecycle: rule("<Prefix>logs/</Prefix>", noncurrent+current+moveTo("GLACIER")), want: forever},
+		"tagged objects":   {lifecycle: rule(tag, current+moveTo("GLACIER"))},
+		"delete markers":   {lifecycle: rule("", "<Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration>")},
+		"expiry":           {lifecycle: rule("", current), want: expires},
+		"empty tag":        {lifecycle: rule("<Tag></Tag>", current), want: expires},
+		"marks of copies":  {lifecycle: rule("<Prefix>site/incomplete/</Prefix>", current), want: expires},
+		"probe objects":    {lifecycle: rule("<Prefix>site/probe/</Prefix>", current)},
+		"deep archive":     {lifecycle: rule("", moveTo("STANDARD_IA")+moveTo("DEEP_ARCHIVE")), want: archived("DEEP_ARCHIVE")},
+		"large objects":    {lifecycle: rule("<And><Prefix>site/volumes/0</Prefix><ObjectSizeGreaterThan>9</ObjectSizeGreaterThan></And>", moveTo("GLACIER")), want: archived("GLACIER")},
+		"disabled":         {lifecycle: "<Rule><Status>Disabled</Status>" + moveTo("GLACIER") + "</Rule>"},
+		"online class":     {lifecycle: rule("", moveTo("GLACIER_IR"))},
+		"old versions":     {lifecycle: rule("", strings.ReplaceAll(moveTo("GLACIER"), "Transition", "NoncurrentVersionTransition"))},
+		"own class":        {lifecycle: rule("", moveTo("tape")), want: `a lifecycle rule moves current objects to the unknown storage class "tape"`},
+		"tier by class":    {class: "INTELLIGENT_TIERING", tiering: tiering(enabled, ""), want: tierArchived},
+		"tier by rule":     {lifecycle: rule("", moveTo("INTELLIGENT_TIERING")), tiering: tiering(enabled, "<Prefix>site</Prefix>"), want: tierArchived},
+		"tier by default":  {usual: defaultClass("INTELLIGENT_TIERING"), tiering: tiering(enabled, ""), want: tierArchived},
+		"default unused":   {usual: defaultClass("INTELLIGENT_TIERING"), class: "STANDARD", tiering: tiering(enabled, "")},
+		"default online":   {usual: defaultClass("INTELLIGENT_TIERING")},
+		"standard default": {usual: defaultClass("STANDARD"), tiering: tiering(enabled, "")},
+		"default denied": {
+			tiering: tiering(enabled, ""), status: 403,
+			want: archived("an archive tier of Intelligent-Tiering if that is the bucket's default class (to rule that out, set bucket.storage_class, or allow s3:GetBucketDefaultStorageClass)") +
+				"; no permission to read the settings for versioning, object lock, lifecycle",
+		},
+		"objects instead": {tiering: "<NextContinuationToken>again</NextContinuationToken>"},
 		"tier not used":   {tiering: tiering(enabled, "")},
 		"tier for others": {class: "INTELLIGENT_TIERING", tiering: tiering(enabled, tag) + tiering(enabled, "<Prefix>logs</Prefix>") + tiering("<Status>Disabled</Status>", "")},
 		"tier denied":     {class: "INTELLIGENT_TIERING", status: 403, want: "no permission to read the settings for versioning, object lock, lifecycle, Intelligent-Tiering"},
@@ -72,7 +83,7 @@ func TestDetectRetention(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				for query, body := range map[string]string{"versioning": c.versioning, "object-lock": c.lock, "lifecycle": c.lifecycle, "intelligent-tiering": c.tiering} {
+				for query, body := range map[string]string{"versioning": c.versioning, "object-lock": c.lock, "lifecycle": c.lifecycle, "intelligent-tiering": c.tiering, "default-storage-class": c.usual} {
 					if r.URL.Query().Has(query) && body != "" {
 						fmt.Fprintf(w, "<Configuration>%s</Configuration>", body)
 						return

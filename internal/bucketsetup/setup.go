@@ -63,7 +63,7 @@ var permissions = []permission{
 	{action: "s3:GetBucketVersioning", use: "versioning", onBucket: true, reader: true},
 	{action: "s3:GetBucketObjectLockConfiguration", use: "object lock", onBucket: true, reader: true},
 	{action: "s3:GetLifecycleConfiguration", use: "lifecycle", onBucket: true, reader: true},
-	{action: "s3:GetIntelligentTieringConfiguration", use: "Intelligent-Tiering", onBucket: true, amazonOnly: true},
+	{action: "s3:GetIntelligentTieringConfiguration", use: "Intelligent-Tiering", onBucket: true, reader: true, amazonOnly: true},
 	{action: "s3:ListBucketVersions", use: ListVersions, onBucket: true, from: Versioned, reader: true},
 	{action: "s3:GetObject", reader: true},
 	{action: "s3:PutObject"},

@@ -36,7 +36,7 @@ func TestPolicyGrantsWhatItsKeyNeeds(t *testing.T) {
 				}
 				for action, want := range map[string]bool{
 					"GetObject": true, "PutObject": !readOnly, "DeleteObject": !readOnly, "DeleteObjectVersion": false, "GetObjectVersion": layout > Plain,
-					"PutObjectRetention": layout == Locked && !readOnly, "GetIntelligentTieringConfiguration": amazon && !readOnly,
+					"PutObjectRetention": layout == Locked && !readOnly, "GetIntelligentTieringConfiguration": amazon,
 				} {
 					if has("Allow", action) != want {
 						t.Errorf("%s is allowed: %t, in %+v", action, !want, p)

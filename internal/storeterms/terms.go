@@ -1,5 +1,6 @@
-// Package storeterms knows what object stores charge. No S3 request reveals that, so a table gives the
-// terms by endpoint. docs/operate/object-stores.md has the same table, and a test compares the two.
+// Package storeterms knows what object stores charge, and which layouts they allow. No S3 request
+// reveals that, so a table gives the terms by endpoint. docs/operate/object-stores.md has the same
+// table, and a test compares the two.
 package storeterms
 
 import (
@@ -27,6 +28,8 @@ type Terms struct {
 	Sources []string
 
 	domain       string         // of its endpoints
+	layouts      *layouts       // nil if unknown
+	keyAdvice    string         // what replaces an IAM policy, if the store has none
 	minDays      int            // billed for each object
 	classMinDays map[string]int // by storage class; nil for the classes of Amazon S3
 }

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/isergate/isergate/internal/bucketsetup"
 )
 
 func TestOfBucket(t *testing.T) {
@@ -44,6 +46,10 @@ func TestManualHasTheTable(t *testing.T) {
 		row, _, _ = strings.Cut(row, "\n")
 		if !strings.Contains(row, p.domain+"` |") || !strings.Contains(row, prices) {
 			t.Errorf("the manual's row for %s lacks %s or %q", p.Name, p.domain, prices)
+		}
+		layouts := "| `" + bucketsetup.Layouts[p.layouts.best] + "` |"
+		if !strings.Contains(row, layouts) {
+			t.Errorf("the manual's row for %s lacks the best layout, %q", p.Name, layouts)
 		}
 		if p.Basis == "" || len(p.Sources) == 0 {
 			t.Errorf("%s has no basis or no sources, for which the manual refers to this table", p.Name)

@@ -5,11 +5,13 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
 	"github.com/isergate/isergate/internal/bucketsetup"
+	"github.com/isergate/isergate/internal/storeterms"
 )
 
 func bucketLifecycleCommand(c *cli.Env) *cobra.Command {
 	var days int
-	cmd := printsSetup(c, func(places []bucketsetup.Place, layout bucketsetup.Layout) (any, error) {
+	none := func(*storeterms.Terms) string { return "" }
+	cmd := printsSetup(c, none, func(places []bucketsetup.Place, layout bucketsetup.Layout) (any, error) {
 		return bucketsetup.NewLifecycle(places, layout, days)
 	})
 	cmd.Use, cmd.Short = "lifecycle URL...", "Print the lifecycle rule for a versioned bucket"

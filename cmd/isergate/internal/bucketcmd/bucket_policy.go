@@ -5,12 +5,13 @@ import (
 
 	"github.com/isergate/isergate/cmd/isergate/internal/cli"
 	"github.com/isergate/isergate/internal/bucketsetup"
+	"github.com/isergate/isergate/internal/storeterms"
 )
 
 func bucketPolicyCommand(c *cli.Env) *cobra.Command {
 	var key bucketsetup.Key
 	var principal string
-	cmd := printsSetup(c, func(places []bucketsetup.Place, layout bucketsetup.Layout) (any, error) {
+	cmd := printsSetup(c, (*storeterms.Terms).PolicyWarning, func(places []bucketsetup.Place, layout bucketsetup.Layout) (any, error) {
 		key.Layout = layout
 		policy, err := bucketsetup.NewPolicy(places, key)
 		if err == nil && principal != "" {

@@ -3,6 +3,7 @@ package bucketcmd
 import (
 	"context"
 	"encoding/json"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,8 +15,9 @@ import (
 	"github.com/isergate/isergate/objectstore"
 )
 
-// printsSetup returns a command that prints a document for the buckets in its arguments.
-func printsSetup(c *cli.Env, document func([]bucketsetup.Place, bucketsetup.Layout) (any, error)) *cobra.Command {
+// printsSetup returns a command that prints a document for the buckets in its arguments. It warns if
+// a store is known to lack the layout, or has another objection.
+func printsSetup(c *cli.Env, objection func(*storeterms.Terms) string, document func([]bucketsetup.Place, bucketsetup.Layout) (any, error)) *cobra.Command {
 	cmd := &cobra.Command{Args: cobra.MinimumNArgs(1)}
 	name := cmd.Flags().String("layout", bucketsetup.Layouts[bucketsetup.Locked], "what the bucket keeps of deleted objects: plain, versioned or locked")
 	cmd.RunE = c.Does(func(_ context.Context, urls []string) error {
@@ -30,6 +32,16 @@ func printsSetup(c *cli.Env, document func([]bucketsetup.Place, bucketsetup.Layo
 		printed, err := document(places, layout)
 		if err != nil {
 			return api.Errorf(api.CodeInvalid, "%w", err)
+		}
+		var warnings []string
+		for _, url := range urls {
+			store := storeterms.OfBucket(url)
+			for _, text := range []string{store.LayoutWarning(layout), objection(store)} {
+				if text != "" && !slices.Contains(warnings, text) {
+					warnings = append(warnings, text)
+					c.Warn("%s", text)
+				}
+			}
 		}
 		out := json.NewEncoder(c.Stdout)
 		out.SetIndent("", "  ")

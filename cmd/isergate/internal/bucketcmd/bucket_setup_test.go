@@ -1,6 +1,8 @@
 package bucketcmd
 
 import (
+	"encoding/json"
+	"strings"
 	"testing"
 
 	"github.com/isergate/isergate/cmd/isergate/internal/clitest"
@@ -26,5 +28,24 @@ func TestBucketSetupIsPrinted(t *testing.T) {
 		"lifecycle s3://one s3://two":                       "prefixes of one bucket",
 	} {
 		s.Exits(clitest.ExitUsage, "bucket "+line, want)
+	}
+}
+
+func TestBucketSetupWarnsOfWhatAStoreLacks(t *testing.T) {
+	const r2, spaces = " s3://one?endpoint=https://a.r2.cloudflarestorage.com", " s3://one?endpoint=https://ams3.digitaloceanspaces.com"
+	s := clitest.OfflineShell(t)
+	for line, want := range map[string]string{
+		"policy" + r2:                                   "cannot be locked: use the layout plain",
+		"policy --layout plain" + r2:                    "does not accept IAM policies",
+		"lifecycle --layout versioned" + r2 + r2:        "cannot be versioned",
+		"lifecycle" + spaces:                            "use the layout versioned",
+		"lifecycle --layout versioned" + spaces:         "",
+		"policy s3://one?endpoint=https://s3.example.com": "",
+	} {
+		printed, said := s.Exits(0, "bucket "+line)
+		rightWarning := strings.Count(said, want) == 1 // "" counts once only in an empty text
+		if !json.Valid([]byte(printed)) || !rightWarning {
+			t.Errorf("%s: printed %q with the warning %q, want a document and %q", line, printed, said, want)
+		}
 	}
 }

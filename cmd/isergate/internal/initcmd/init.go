@@ -255,6 +255,9 @@ func (s *setup) configure(ctx context.Context, stdin io.Reader, file string) err
 	for _, text := range settings.Warnings() {
 		s.Warn("%s", text)
 	}
+	if text := layoutWarning(settings.Bucket); text != "" && s.origin == "" {
+		s.Warn("%s", text)
+	}
 	if err := s.writeSecrets(&settings); err != nil {
 		return err
 	}
