@@ -109,17 +109,20 @@ findmnt $DISK /srv/%[2]s || mount $DISK`, device, c.Disk.Volume, api.MountOption
 	return []api.HostStep{login, c.say("The disk then is " + device + ".")}
 }
 
+const growInGuest = "Then grow the partition and the file system in the guest."
+
 // libvirtSteps takes the guest to have its volume's name.
 func (c Change) libvirtSteps() []api.HostStep {
 	const otherName = " Change the guest's name if it differs from the volume's."
 	guest, kernel := c.Disk.Volume, c.Kind == LibvirtMultipath
-	inGuest := c.say("Then grow the partition and the file system in the guest.")
+	inGuest := c.say(growInGuest)
 	switch c.Name {
 	case api.ChangeResize:
 		if kernel {
 			return []api.HostStep{c.script("Grow the device on {host}, and the disk of its running guest."), inGuest}
 		}
-		resize := fmt.Sprintf("virsh blockresize %s %s/%d %dB", guest, c.Disk.Target, c.Disk.LUN, c.Disk.SizeBytes)
+		// The command finds the disk by its source, because it would shrink another one.
+		resize := fmt.Sprintf(`virsh blockresize %s "$(virsh domblklist %[1]s | awk '$2 == "%s/%d" { print $1 }')" %dB`, guest, c.Disk.Target, c.Disk.LUN, c.Disk.SizeBytes)
 		return []api.HostStep{c.onHost("If the guest runs on {host}, grow its disk there."+otherName, resize), inGuest}
 	case api.ChangeRelease:
 		return []api.HostStep{c.onHost(`If the guest runs on {host}, shut it down there, and wait until it is "shut off".`+otherName,
@@ -153,8 +156,8 @@ func (c Change) libvirtSteps() []api.HostStep {
 func (c Change) qemuSteps() []api.HostStep {
 	switch c.Name {
 	case api.ChangeResize:
-		return []api.HostStep{c.onHost(`If the guest runs, grow its disk in QEMU's monitor on {host}. There, "info block" lists the drives.`,
-			fmt.Sprintf("block_resize virtio0 %dB", c.Disk.SizeBytes)), c.say("Then grow the partition and the file system in the guest.")}
+		text := fmt.Sprintf(`If the guest runs, grow its disk in QEMU's monitor on {host}. For DRIVE, take the name that "info block" shows for LUN %d.`, c.Disk.LUN)
+		return []api.HostStep{c.onHost(text, fmt.Sprintf("block_resize DRIVE %dB", c.Disk.SizeBytes)), c.say(growInGuest)}
 	case api.ChangeRelease:
 		return []api.HostStep{c.say("On {host}, shut down the guest that has the disk, and wait until its QEMU has ended.")}
 	case api.ChangeRevert:

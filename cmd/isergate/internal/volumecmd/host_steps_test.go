@@ -59,6 +59,6 @@ func TestStepsFollowTheKindOfHost(t *testing.T) {
 	s.OK("volume revert web@s", "virsh start web")
 	s.OK("volume detach web kvm1", "virsh detach-disk", "host connect kvm1 | ssh")
 	s.OK("host set kvm1 --kind qemu", "is qemu")
-	s.OK("volume resize mail +1M", "block_resize virtio0 2097152B")
+	s.OK("volume resize mail +1M", "block_resize DRIVE 2097152B")
 	s.OK("host list", "qemu", "libvirt-multipath")
 }
