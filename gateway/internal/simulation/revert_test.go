@@ -6,7 +6,10 @@ import (
 	"github.com/isergate/isergate/cluster/meta"
 	"github.com/isergate/isergate/gateway/api"
 	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/iser/initiator"
 )
+
+const namedHost = "driver"
 
 // atLevel6 makes an action rare where it can only be refused.
 func atLevel6(weight func(simTurn) float64) func(simTurn) float64 {
@@ -30,21 +33,46 @@ func (t simTurn) revertVolume() {
 			defer x.session.Close()
 		}
 	}
+	released := host == nil && t.isLive() && t.site.state.Host(namedHost) != nil && t.chance(0.5)
+	if released {
+		if host = t.loginAsNamedHost(); host != nil {
+			defer host.session.Close()
+		}
+	}
 	snapshot, at, content := t.pastState()
-	r := api.RevertVolume{Snapshot: snapshot, At: at, IgnoreOffline: host == nil && t.chance(0.7)}
+	r := api.RevertVolume{Snapshot: snapshot, At: at, IgnoreOffline: host == nil && t.chance(0.7), Released: released}
 	done, err := t.api.RevertVolume(t.ctx, t.c.id, r)
 	defer t.retireSessions(err == nil)
 	if t.did(err, r, done.Undo, done.Unchanged); WasRefused(err) {
 		return
 	}
 	if err == nil && host != nil && ErrorOf(host.disk.Read(0, ModelBlock)) == nil {
-		t.failf("%s was reverted while %s was logged in", t.c, host.name)
+		t.failf("%s was reverted, and %s still reads it through its old device", t.c, host.name)
 	}
 	t.c.addSnapshot(done.Undo, false, err == nil && !done.Unchanged)
 	t.c.change(err == nil, func(modelImage) modelImages { return content })
 	if err == nil && !done.Unchanged && t.chance(0.3) {
 		t.repeatRevert(r, done)
 	}
+}
+
+// loginAsNamedHost gives the volume to the named host, and returns its session, or nil.
+func (t simTurn) loginAsNamedHost() *modelSession {
+	a, err := t.api.AttachVolume(t.ctx, t.c.id, namedHost, api.AttachVolume{})
+	if !t.as("attachVolume").did(err, namedHost) {
+		return nil
+	}
+	x, host := &modelSession{name: namedHost}, t.world.NewHost(a.Host)
+	host.Chap = &initiator.CHAP{User: a.CHAP.User, Secret: a.CHAP.Secret}
+	if x.session, err = host.Login(t.portalNode(t.site), a.Target); err != nil {
+		return nil
+	}
+	if x.disk, err = x.session.Attach(int(a.LUN)); err != nil {
+		x.session.Close()
+		return nil
+	}
+	t.counts["check: a released revert refuses the host's device"]++
+	return x
 }
 
 // retireSessions forgets the hosts that had the volume before a revert, which refuses them even if it
@@ -78,7 +106,7 @@ func (t simTurn) repeatRevert(r api.RevertVolume, first api.Reverted) {
 
 // hostNameActions name the initiator of the attachments, and check that the name then works.
 func hostNameActions() []simAction {
-	const name, initiator = "driver", SimPrefix + "driver"
+	const name, initiator = namedHost, SimPrefix + namedHost
 	isNamed := func(t simTurn) bool { return t.site.state.Host(name) != nil }
 	return []simAction{
 		{"addHost", themeSettings, atLevel6(when(isNamed, 0.1, 0.8)), func(t simTurn) {
@@ -88,6 +116,12 @@ func hostNameActions() []simAction {
 			a, err := t.api.AttachVolume(t.ctx, t.c.id, name, api.AttachVolume{})
 			if t.as("attachVolume").did(err, name) && (a.Host != initiator || a.HostName != name) {
 				t.failf("an attachment to %s went to %s (%s)", name, a.Host, a.HostName)
+			}
+		}},
+		{"changeHost", themeSettings, when(isNamed, 0.5, 0), func(t simTurn) {
+			kind := oneOf(t.simulation, api.HostKinds()...)
+			if h, err := t.api.ChangeHost(t.ctx, name, api.ChangeHost{Kind: kind}); t.did(err, kind) && h.Kind != kind {
+				t.failf("the kind of %s is %q after a request for %q", name, h.Kind, kind)
 			}
 		}},
 		{"removeHost", themeSettings, when(isNamed, 1.5, 0), func(t simTurn) {

@@ -1,0 +1,125 @@
+package volumes
+
+import (
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/isergate/isergate/gateway/api"
+	. "github.com/isergate/isergate/gateway/internal/testsite"
+	"github.com/isergate/isergate/iser/initiator"
+)
+
+var releasedRevert = api.RevertVolume{Snapshot: "s", Released: true}
+
+// hostWithSnapshot returns a named host's devices. v holds b, and its snapshot s holds a.
+func hostWithSnapshot(w *SimWorld, o SiteOptions) (site *WorldSite, v, other *SimDisk) {
+	site = siteWithTwoVolumes(w, o)
+	v, other = namedHostDisk(site, "kvm")
+	v.MustFill('a')
+	NoError(w.T, ErrorOf(site.Client().CreateSnapshot(w.T.Context(), "v", api.CreateSnapshot{Name: "s"})))
+	v.MustFill('b')
+	return site, v, other
+}
+
+// The operator says that the disk is released, but the host has kept its device.
+func TestReleasedRevertRefusesOldDevices(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
+			RunWorld(t, 1, func(w *SimWorld) {
+				t, ctx := w.T, w.T.Context()
+				site, v, other := hostWithSnapshot(w, SiteOptions{Nodes: nodes})
+				c, revision := site.Nodes[0].Client, revisionOf(t, v)
+				MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", api.RevertVolume{Snapshot: "s"})), api.ReasonVolumeInUse, "--released")
+				NoError(t, ErrorOf(c.RevertVolume(ctx, "v", releasedRevert)))
+				mustBeRefused(t, v, "in its old session")
+				other.MustFill('o')
+				if revisionOf(t, v) == revision {
+					t.Error("the host cannot tell that its device is outdated")
+				}
+				cutPower(site)
+				mustBeRefusedEverywhere(t, site, v)
+				scanAgain(t, site.Nodes[0], v, 0).MustHoldAt(site.Nodes[0], 'a')
+			})
+		})
+	}
+}
+
+func TestReleasedRevertSparesAGuestThatWrites(t *testing.T) {
+	RunWorld(t, 1, func(w *SimWorld) {
+		t := w.T
+		site, v, _ := hostWithSnapshot(w, SiteOptions{Nodes: 3})
+		var guest sync.WaitGroup
+		guest.Go(func() {
+			time.Sleep(9 * time.Second)
+			if err := v.Write(0, make([]byte, 4096), true); err != nil {
+				t.Error(err)
+			}
+		})
+		MustFailBecause(t, ErrorOf(site.Client().RevertVolume(t.Context(), "v", releasedRevert)), api.ReasonVolumeInUse, "still being written")
+		guest.Wait()
+		v.MustFill('c')
+
+		time.Sleep(time.Minute)
+		began := time.Now()
+		NoError(t, ErrorOf(site.Client().RevertVolume(t.Context(), "v", releasedRevert)))
+		if took := time.Since(began); took >= 10*time.Second {
+			t.Errorf("the revert of a long stopped guest has waited for %v", took)
+		}
+	})
+}
+
+// Only a host's steps replace its old devices, so other initiators are not excused.
+func TestReleasedRevertNeedsNamedHostsAndLevel9(t *testing.T) {
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, ctx := w.T, w.T.Context()
+		site, v, _ := hostWithSnapshot(w, SiteOptions{Level: 8})
+		c := site.Client()
+		releaseSteps := func() int {
+			steps, err := c.HostSteps(ctx, "v", api.ChangeRelease, "")
+			NoError(t, err)
+			return len(steps)
+		}
+		MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", releasedRevert)), api.ReasonUpgradeIncomplete, "level 9")
+		MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", api.RevertVolume{Snapshot: "s"})), api.ReasonVolumeInUse, "volume detach v kvm")
+		before := releaseSteps()
+		NoError(t, ErrorOf(c.FinalizeUpgrade(ctx)))
+		finalized := releaseSteps()
+
+		a, err := c.AttachVolume(ctx, "v", SimPrefix+"unnamed", api.AttachVolume{})
+		NoError(t, err)
+		host := w.NewHost(a.Host)
+		host.Chap = &initiator.CHAP{User: a.CHAP.User, Secret: a.CHAP.Secret}
+		NoError(t, ErrorOf(host.Login(site.Nodes[0], a.Target)))
+		MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", releasedRevert)), api.ReasonVolumeInUse, "unnamed")
+		if shared := releaseSteps(); before != 0 || finalized != 1 || shared != 0 {
+			t.Errorf("steps to release the disk: %d at level 8, %d at level 9, %d with an unnamed host", before, finalized, shared)
+		}
+		v.MustHoldAt(site.Nodes[0], 'b')
+	})
+}
+
+func TestStoppedQEMUGuestIsRevertedBesideItsNeighbour(t *testing.T) {
+	RunWorld(t, 1, func(w *SimWorld) {
+		t, ctx := w.T, w.T.Context()
+		site := siteWithTwoVolumes(w, SiteOptions{Nodes: 3})
+		c := site.Nodes[0].Client
+		NoError(t, ErrorOf(c.AddHost(ctx, "kvm", api.AddHost{Initiator: SimPrefix + "kvm", Kind: "qemu"})))
+		a := attachWith(t, c, "v", "kvm", "")
+		guest, neighbour := startGuest(site, a), startGuest(site, attachWith(t, c, "other", "kvm", ""))
+		guest.MustFill('a')
+		NoError(t, ErrorOf(c.CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s"})))
+		guest.MustFill('b')
+		time.Sleep(time.Minute)
+		MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", releasedRevert)), api.ReasonVolumeInUse, "shut its guest down")
+		NoError(t, guest.Session.Reconnect(site.Nodes[0])) // it has not named its LUN since
+		MustFailBecause(t, ErrorOf(c.RevertVolume(ctx, "v", releasedRevert)), api.ReasonVolumeInUse, "shut its guest down")
+
+		guest.Session.Close()
+		time.Sleep(time.Second)
+		NoError(t, ErrorOf(c.RevertVolume(ctx, "v", api.RevertVolume{Snapshot: "s"})))
+		neighbour.MustFill('o')
+		startGuest(site, a).MustHoldAt(site.Nodes[0], 'a')
+	})
+}
