@@ -64,7 +64,7 @@ func (h *recipeHost) follow(blocks []string, edits ...string) (out string) {
 		if block = strings.NewReplacer(edits...).Replace(block); strings.HasPrefix(block, "# On gw1\n") {
 			out += h.onGateway(block)
 		} else {
-			out += h.Run(h.withDisk(block))
+			out += h.Run("unset BASH_ENV\n" + h.withDisk(block))
 		}
 	}
 	return out

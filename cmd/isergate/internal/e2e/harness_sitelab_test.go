@@ -257,26 +257,30 @@ func (l *siteLab) follow(page, heading string) (out string) {
 	return out
 }
 
-// followPrinted runs the indented commands of an output: on db1 after a line that says so, and otherwise on the node.
-func (l *siteLab) followPrinted(node, output string) {
+// followPrinted runs the indented commands of an output: isergate's on the node, and the others on db1.
+// It returns what they print.
+func (l *siteLab) followPrinted(node, output string) (printed string) {
 	l.t.Helper()
-	machine, script, steps := node, "", 0
+	script, steps := "", 0
 	for line := range strings.Lines(output + "\n") {
 		if command, indented := strings.CutPrefix(line, "  "); indented {
 			script += command
 			continue
 		}
-		if script != "" {
-			l.run(machine, script)
-			script, steps = "", steps+1
+		if script == "" {
+			continue
 		}
-		if machine = node; strings.Contains(line, "run on db1") {
-			machine = "db1"
+		machine := "db1"
+		if strings.HasPrefix(script, "isergate ") {
+			machine = node
 		}
+		printed += l.run(machine, script)
+		script, steps = "", steps+1
 	}
 	if steps == 0 {
 		l.t.Fatalf("no steps in:\n%s", output)
 	}
+	return printed
 }
 
 // awaitPaths waits until the host and the site agree that each disk has that many paths.

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
@@ -13,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/google/uuid"
 
 	"github.com/isergate/isergate/internal/testtier"
 )
@@ -42,6 +45,7 @@ func newVMHost(t *testing.T, portal string) *vmHost {
 	for _, name := range []string{"deploy/libvirt/pool.xml", "deploy/libvirt/domain.xml", "deploy/qemu/notepad.asm"} {
 		files[name] = h.edit.Replace(fileText(t, filepath.Join(repoRoot, name)))
 	}
+	files["libvirt/libvirtd.conf"] = fmt.Sprintf("host_uuid = %q\n", uuid.NewString()) // a guest migrates only to another host
 	for name, text := range files {
 		path := filepath.Join(dir, name)
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
@@ -51,7 +55,7 @@ func newVMHost(t *testing.T, portal string) *vmHost {
 	h.env = []string{
 		"PATH=" + filepath.Dir(binary) + ":" + os.Getenv("PATH"), "HOME=" + dir, "XDG_CONFIG_HOME=" + dir,
 		"XDG_CACHE_HOME=" + dir + "/cache", "XDG_RUNTIME_DIR=" + dir + "/run", "LIBVIRT_AUTOSTART=0",
-		"LIBVIRT_DEFAULT_URI=qemu+unix:///session?socket=" + dir + "/run/libvirt/libvirt-sock",
+		"LIBVIRT_DEFAULT_URI=" + h.uri(),
 	}
 	if os.Getuid() == 0 {
 		must(t, "chown", "-R", "65534:65534", dir)
@@ -65,6 +69,10 @@ func newVMHost(t *testing.T, portal string) *vmHost {
 	}
 	h.run("until [ -S run/libvirt/virtlogd-sock ] && virsh pool-list; do sleep 0.2; done")
 	return h
+}
+
+func (h *vmHost) uri() string {
+	return "qemu+unix:///session?socket=" + h.dir + "/run/libvirt/libvirt-sock"
 }
 
 // command never runs as root, whose libvirtd would use the machine's own sockets and state.

@@ -12,8 +12,8 @@ import (
 
 const movingPage = "hosts/moving.md"
 
-// startNestedGuest runs libvirt in the guest, and vm1 from /root/vm1.qcow2.
-const startNestedGuest = `
+// startLibvirt runs libvirt in the guest, whose packages are only unpacked.
+const startLibvirt = `
 echo libvirt-qemu:x:101:101::/:/bin/false >>/etc/passwd
 printf '%s\n' libvirt-qemu:x:101: kvm:x:102: >>/etc/group
 mkdir -p /etc/libvirt
@@ -23,6 +23,10 @@ rm /usr/bin/qemu-system-i386 # libvirt would probe it
 trap '[ $? = 0 ] || cat /run/libvirtd.log' EXIT
 setsid libvirtd </dev/null >/run/libvirtd.log 2>&1 &
 until_true 60 test -S /run/libvirt/libvirt-sock
+`
+
+// startNestedGuest also runs vm1 from /root/vm1.qcow2.
+const startNestedGuest = startLibvirt + `
 cat >/run/vm1.xml <<'END'
 <domain type='qemu'>
   <name>vm1</name><memory unit='MiB'>16</memory><os><type arch='x86_64'>hvm</type></os>

@@ -38,14 +38,16 @@ func advertiseToGuest(g *gatewayProcess) {
 // bootMultipathHost runs the daemons that systemd would start, each with Debian's default configuration.
 func bootMultipathHost(t *testing.T, packages ...string) *labtest.Guest {
 	guest := bootGuest(t, lab.Options{Packages: packages})
-	guest.Run(`
+	guest.Run(startMultipath)
+	return guest
+}
+
+const startMultipath = `
 initiator
 modprobe -a dm-multipath dm-service-time scsi_dh_alua
 /lib/systemd/systemd-udevd --daemon 2>/dev/null
 multipathd
-until_true 60 multipathd show daemon`)
-	return guest
-}
+until_true 60 multipathd show daemon`
 
 const multipathFunctions = `
 # ready MAP N: the map has N working paths.

@@ -66,7 +66,7 @@ put() { echo $1 | dd of=/dev/isergate/gw/vm-100-disk-0 conv=fsync status=none; }
 	if refusal.code != exitFailed {
 		h.t.Errorf("the revert of a disk in use exits with %d", refusal.code)
 	}
-	mentions(h.t, refusal.stderr, "in use by host db1", "\n  isergate volume detach "+disk+" db1\n")
+	mentions(h.t, refusal.stderr, "in use by host db1", "isergate volume detach "+disk+" db1")
 
 	h.onGateway(at.Replace(blocks[2]))
 	mentions(h.t, h.Run(functions+quotedCommand(h.t, page, heading, "qm disk rescan")), "gw:vm-100-disk-9")

@@ -81,4 +81,9 @@ recover`)
 	run(`iscsiadm -m node --logout; connect; sync /mnt/state; umount /mnt`)
 	revert()
 	run(`connect; [ "$(md5sum <$disk)" = "$(cat /run/sum)" ]`)
+
+	// The operator calls an idle disk released, so it is never detached.
+	run(`mount $disk /mnt; sync`)
+	g.run("volume", "revert", "db@s", "--released")
+	run(`echo cached >/mnt/state; write_back; iscsiadm -m session --rescan; still_in_use; recover`)
 }

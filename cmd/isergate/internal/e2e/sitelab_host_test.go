@@ -190,19 +190,18 @@ func (l *siteLab) growAndRevert() {
 		before := l.run("db1", luns)
 		l.run("gw1", "isergate snapshot create files s")
 		l.run("db1", "echo late >/srv/files/state")
-		steps := l.refused("gw1", "isergate volume revert files@s")
-		l.followPrinted("gw1", steps)
+		reverted := l.followPrinted("gw1", l.refused("gw1", "isergate volume revert files@s"))
+		l.followPrinted("gw1", reverted)
 		l.run("db1", "grep early /srv/files/state")
 
 		// An operator forgets to unmount. The writes in the host's cache must not reach the reverted disk.
 		undo := regexp.MustCompile(`before-revert-\S+`).FindString(l.run("gw1", "isergate snapshot list files"))
-		steps = l.refused("gw1", "isergate volume revert files@"+undo)
 		l.run("db1", "echo cached >/srv/files/state")
 		l.run("gw1", "isergate volume detach files db1; isergate volume revert files@"+undo+"; isergate volume attach files db1")
 		l.run("db1", "iscsiadm -m node -p 10.0.0.2 --logout; iscsiadm -m node -p 10.0.0.2 --login; udevadm settle") // nor through a new path
 		mentions(l.t, l.refused("gw1", "isergate host connect db1 | ssh root@db1 sh"), "is still in use")
 		l.run("db1", "umount /srv/files")
-		l.followPrinted("gw1", steps[strings.Index(steps, "  isergate host connect"):])
+		l.followPrinted("gw1", reverted)
 		l.run("db1", "grep late /srv/files/state; umount /srv/files; e2fsck -fn $(findmnt --fstab -no SOURCE /srv/files)")
 		if after := l.run("db1", luns); after != before {
 			l.t.Errorf("the LUNs have changed from %q to %q", before, after)

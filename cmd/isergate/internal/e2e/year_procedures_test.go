@@ -226,7 +226,8 @@ func (y *siteYear) importImages() {
 	must(y.t, "qemu-img", "convert", "-f", "raw", "-O", "qcow2", g.putFile("debian.raw", string(template)), g.dir+"/debian.qcow2")
 	must(y.t, "qemu-img", "resize", g.dir+"/debian.qcow2", "1G")
 	y.run(y.anyNode(), interruptedImport)
-	y.follow(imagesPage, "Import an image", "debian.qcow2", g.dir+"/debian.qcow2", "kvm1", "db1")
+	y.follow(imagesPage, "Import an image", "debian.qcow2", g.dir+"/debian.qcow2")
+	y.run(y.anyNode(), "isergate snapshot create golden base --wait\nisergate volume clone golden@base vm1 --host db1")
 	y.host.add("vm1").fixed[0] = append(template, make([]byte, 1<<20)...)
 
 	source := g.putFile("guest.raw", string(guest))
