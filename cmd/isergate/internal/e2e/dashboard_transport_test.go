@@ -14,14 +14,19 @@ func TestDashboardTransport(t *testing.T) {
 	g := newGateway(t, "--dashboard", "127.0.0.1:0").start()
 	g.run("host", "add", "db1", "iqn.2026-11.com.example:app")
 	g.run("volume", "create", "db", "--size", "1MiB")
+	logInAttached(t, g, "db", "db1")
+	startScript(t, "transport.test.ts").serve(func(string, string) string { return g.run("dashboard") })
+}
+
+// logInAttached attaches a volume, and keeps its host logged in over TCP until the test ends.
+func logInAttached(t *testing.T, g *gatewayProcess, volume, host string) {
 	var a api.Attachment
-	g.json(&a, "volume", "attach", "db", "db1")
+	g.json(&a, "volume", "attach", volume, host)
 	o := g.options(overTCP, a.Host, a.Target)
 	o.CHAP = &initiator.CHAP{User: a.CHAP.User, Secret: a.CHAP.Secret}
 	session, err := initiator.Dial(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer session.Kill()
-	startScript(t, "transport.test.ts").serve(func(string, string) string { return g.run("dashboard") })
+	t.Cleanup(session.Kill)
 }

@@ -1,18 +1,19 @@
 // Creating and changing volumes, targets and mappings.
-import { call, messageOf, url } from "./api";
-import { Attach, attach, Attached, chosenHost, HostField } from "./attach";
+import { call, url } from "./api";
+import { Attach, attachNew } from "./attach";
 import { EncryptionField, encryptionOf } from "./encryption";
 import { awaitsUpgrade, parseLabels } from "./fleet";
 import { Action, Field, Lines, Select, SizeField, sizeOf, type Progress, type Values } from "./form";
-import { bytes } from "./format";
+import { chosenHost, HostField } from "./hostfields";
 import { DiscardImport } from "./images";
 import { DeleteVolume, Undelete } from "./jobs";
 import { usePoll } from "./live";
 import { DurabilityField, policyChange, PolicyFields } from "./policy";
+import { Resize } from "./resize";
 import { Revert } from "./revert";
 import { TakeSnapshot } from "./snapshots";
 import type { Overview, Volume } from "./types";
-import { Details, Notice, VolumeLink } from "./ui";
+import { Details } from "./ui";
 
 const targetExample = "iqn.2026-11.com.example:storage";
 
@@ -27,18 +28,9 @@ export function CreateVolume({ overview }: { overview: Overview }) {
       ...policyChange(value, overview),
     };
     const host = await chosenHost(value);
-    const { name, uuid } = await call("POST /v1/volumes", {}, request);
-    if (!host) return void (location.hash = url`/volumes/${name}`);
-    // The form must not be submitted again once the volume exists.
-    await attach(uuid, host).then(
-      () => show(<Attached volume={name} host={host} />),
-      (error) =>
-        show(
-          <Notice tone="critical">
-            <VolumeLink name={name} /> was created, but not attached: {messageOf(error)}
-          </Notice>,
-        ),
-    );
+    const made = await call("POST /v1/volumes", {}, request);
+    if (host) show(await attachNew(made, host, "create"));
+    else location.hash = url`/volumes/${made.name}`;
   }
   return (
     <Action label="Create volume" kind="primary" submit={submit}>
@@ -124,13 +116,7 @@ export function VolumeActions({ volume: v, overview }: { volume: Volume; overvie
     <>
       <TakeSnapshot volume={v} />
       {!awaitsUpgrade("revert", overview) && <Revert volume={v} />}
-      <Action
-        label="Resize"
-        title={`Resize ${v.name}`}
-        submit={(value) => call("PATCH /v1/volumes/{name}", { name: v.name }, { size_bytes: sizeOf(value) })}
-      >
-        <SizeField label="New size" required hint={`Now ${bytes(v.size_bytes)}. A volume can only grow.`} />
-      </Action>
+      <Resize volume={v} />
       <Attach volume={v} />
     </>
   );

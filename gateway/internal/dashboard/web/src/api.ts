@@ -1,4 +1,5 @@
 // Requests to the node, and the login that authorizes them.
+import { withoutFlags } from "./refusals";
 import type { Arguments, Body, Login, Params, ReadRoute, Reply, Route } from "./routes";
 import type { ErrorReply } from "./types";
 
@@ -57,7 +58,7 @@ async function request(route: Route, params: object = {}, body?: unknown, signal
       null,
       "your session has ended: it expired, the gateway restarted, or the token was revoked. Log in again.",
     );
-  throw new Error(error?.message ?? `HTTP status ${response.status}`);
+  throw new Error(error ? withoutFlags(error.message) : `HTTP status ${response.status}`);
 }
 
 /** Sends a request, and throws unless it succeeds. */

@@ -1,121 +1,57 @@
-// Attaching volumes to hosts, and what to run on a host afterwards.
-import { useContext, useEffect, useState } from "preact/hooks";
+// Attaching volumes to hosts, and detaching them.
+import type { ComponentChildren as Children } from "preact";
+import { useState } from "preact/hooks";
 import { call, messageOf } from "./api";
-import { awaitsUpgrade, hostOfMapping } from "./fleet";
-import { Action, Dialog, Field, mayChange, Select, type Progress, type Values } from "./form";
-import { usePoll, type Live } from "./live";
-import { clientKinds } from "./pages/connect";
-import { quote, removalCommands } from "./shell";
-import type { HostScript, Mapping, Volume } from "./types";
-import { Commands, Loaded, Notice, Site, VolumeLink } from "./ui";
+import { hostOfMapping } from "./fleet";
+import { Action, Dialog, mayChange, Select, type Progress, type Values } from "./form";
+import { chosenHost, HostField } from "./hostfields";
+import { ConnectScript, ScriptOfAnyKind, Steps, type Change } from "./steps";
+import type { Host, Mapping, Volume } from "./types";
+import { Notice, VolumeLink } from "./ui";
 
-const newHost = "+"; // neither a host's name nor an initiator's
-
-export const InitiatorField = ({ suggestions }: { suggestions?: string[] }) => (
-  <Field
-    label="Initiator name"
-    name="initiator"
-    required
-    suggestions={suggestions}
-    hint="On Linux, it is in /etc/iscsi/initiatorname.iscsi."
-  />
-);
-
-/** Chooses a host, or names a new one. */
-export function HostField({ optional }: { optional?: boolean }) {
-  const hosts = usePoll("GET /v1/hosts", {}, Infinity);
-  const site = useContext(Site);
-  const [chosen, choose] = useState("");
-  const known = (hosts.data ?? []).map((h) => h.name ?? h.initiator);
-  return (
-    <>
-      <Select
-        label="Host"
-        name="host"
-        required={!optional}
-        onChange={choose}
-        options={[
-          ["", optional ? "None: attach it later" : "Choose a host"],
-          ...known.map((name): [string, string] => [name, name]),
-          [newHost, "New host…"],
-        ]}
-      />
-      {hosts.error && <Notice>Cannot list the hosts: {hosts.error}</Notice>}
-      {chosen === newHost && (
-        <>
-          {!awaitsUpgrade("hostNames", site) && (
-            <Field label="Host name" name="host_name" required placeholder="web1" />
-          )}
-          <InitiatorField />
-        </>
-      )}
-    </>
-  );
-}
-
-/** Returns the host of a form's HostField, or "". It first stores the name of a new host. */
-export async function chosenHost(value: Values): Promise<string> {
-  if (value("host") !== newHost) return value("host");
-  const [name, initiator] = [value("host_name").trim(), value("initiator").trim()];
-  if (name) await call("PUT /v1/hosts/{host}", { host: name }, { initiator });
-  return name || initiator;
-}
-
-// A request for linux-iser stores the host's transport, which a look at the commands must not do.
-const { multipath, ...allOthers } = clientKinds;
-const otherKinds = Object.fromEntries(Object.entries(allOthers).filter(([kind]) => kind !== "linux-iser"));
-
-/** The commands that connect a host to all its disks. */
-function HostCommands({ host }: { host: string }) {
-  const [kind, setKind] = useState("multipath");
-  const [script, setScript] = useState<Live<HostScript>>({});
-  useEffect(() => {
-    let current = true;
-    setScript({});
-    call("POST /v1/hosts/{host}/connect", { host }, { kind }).then(
-      (data) => current && setScript({ data }),
-      (error) => current && setScript({ error: messageOf(error) }),
-    );
-    return () => void (current = false);
-  }, [host, kind]);
-  return (
-    <>
-      <Select
-        label="Kind of host"
-        name="kind"
-        initial={kind}
-        options={{ multipath, ...otherKinds }}
-        onChange={setKind}
-      />
-      <p>Run this on {host} as an administrator. It contains the host's CHAP secret.</p>
-      {script.data?.warning && <Notice>Note: {script.data.warning}.</Notice>}
-      <Loaded from={script}>{({ text }) => <Commands text={text} />}</Loaded>
-      {kind === "multipath" && !host.includes(":") && (
-        <p>
-          Or, from a node: <kbd>{`isergate host connect ${quote(host)} | ssh ${quote(host)} sh`}</kbd>
-        </p>
-      )}
-    </>
-  );
-}
-
-export const attach = (volume: string, host: string, readOnly = false) =>
+const attach = (volume: string, host: string, readOnly = false) =>
   call("PUT /v1/volumes/{name}/attachments/{host}", { name: volume, host }, { read_only: readOnly });
 
-export const Attached = ({ volume, host }: { volume: string; host: string }) => (
+/** The only host of a disk that was never written gets the steps of a new disk, which format it. */
+function firstUse(v: Volume, host: string, readOnly?: boolean): Change {
+  const isBlank = !v.origin && !v.watermarks.acked.lsn && !v.object_bytes;
+  const isShared = v.mappings.some((m) => hostOfMapping(m) !== host);
+  return isBlank && !isShared && !readOnly ? "create" : "attach";
+}
+
+/** A host without a name has no steps, but it has a script. */
+const StepsToUse = ({ volume: v, host, change }: { volume: Volume; host: string; change: Change }) => (
+  <Steps title="To use the disk" volume={v.uuid} change={change} host={host}>
+    <ScriptOfAnyKind host={host} />
+  </Steps>
+);
+
+const Attached = (props: { volume: Volume; host: string; change: Change }) => (
   <>
     <Notice tone="ok">
-      <VolumeLink name={volume} /> is attached to {host}.
+      <VolumeLink name={props.volume.name} /> is attached to {props.host}.
     </Notice>
-    <HostCommands host={host} />
+    <StepsToUse {...props} />
   </>
 );
+
+/** Attaches a new volume, and returns what to show. It never fails, because its form must not be submitted again. */
+export const attachNew = (v: Volume, host: string, change: "create" | "clone"): Promise<Children> =>
+  attach(v.uuid, host).then(
+    () => <Attached volume={v} host={host} change={change} />,
+    (error) => (
+      <Notice tone="critical">
+        <VolumeLink name={v.name} /> was created, but not attached: {messageOf(error)}
+      </Notice>
+    ),
+  );
 
 export function Attach({ volume: v }: { volume: Volume }) {
   async function submit(value: Values, { show }: Progress) {
     const host = await chosenHost(value);
-    await attach(v.uuid, host, value("access") === "read");
-    show(<Attached volume={v.name} host={host} />);
+    const readOnly = value("access") === "read";
+    await attach(v.uuid, host, readOnly);
+    show(<Attached volume={v} host={host} change={firstUse(v, host, readOnly)} />);
   }
   const writers = v.mappings.filter((m) => !m.read_only).map(hostOfMapping);
   return (
@@ -137,7 +73,7 @@ export function Attach({ volume: v }: { volume: Volume }) {
   );
 }
 
-export function ConnectHost({ host }: { host: string }) {
+function Connect({ host, children }: { host: string; children: Children }) {
   const [open, setOpen] = useState(false);
   if (!mayChange()) return null;
   return (
@@ -145,25 +81,59 @@ export function ConnectHost({ host }: { host: string }) {
       <button onClick={() => setOpen(true)}>Connect</button>
       {open && (
         <Dialog label={`Connect ${host}`} onClose={() => setOpen(false)}>
-          <HostCommands host={host} />
+          {children}
         </Dialog>
       )}
     </>
   );
 }
 
-export const Detach = ({ volume: v, mapping: m }: { volume: Volume; mapping: Mapping }) => (
-  <Action
-    label="Detach"
-    title={`Detach ${v.name} from ${hostOfMapping(m)}`}
-    kind="danger"
-    confirm={v.name}
-    submit={() => call("DELETE /v1/volumes/{name}/attachments/{host}", { name: v.uuid, host: m.host ?? "" })}
-  >
-    <p>
-      The host loses the disk at once, and the data is kept. First unmount it there, and remove it from
-      /etc/fstab. On Linux with multipath, also remove its devices:
-    </p>
-    <Commands text={removalCommands(v.naa)} />
-  </Action>
+function StepsAgain({ volume: v, mapping: m }: { volume: Volume; mapping: Mapping }) {
+  const [change] = useState(firstUse(v, hostOfMapping(m), m.read_only)); // the steps stay while the user follows them
+  return <StepsToUse volume={v} host={hostOfMapping(m)} change={change} />;
+}
+
+export const ConnectDisk = (props: { volume: Volume; mapping: Mapping }) => (
+  <Connect host={hostOfMapping(props.mapping)}>
+    <StepsAgain {...props} />
+  </Connect>
 );
+
+export function ConnectHost({ host: h }: { host: Host }) {
+  const host = h.name ?? h.initiator;
+  return (
+    <Connect host={host}>
+      {h.kind ? <ConnectScript host={host} /> : <ScriptOfAnyKind host={host} initial={h.connected_as} />}
+    </Connect>
+  );
+}
+
+export function Detach({ volume: v, mapping: m }: { volume: Volume; mapping: Mapping }) {
+  const host = hostOfMapping(m);
+  async function submit(_: Values, { show }: Progress) {
+    await call("DELETE /v1/volumes/{name}/attachments/{host}", { name: v.uuid, host: m.host ?? "" });
+    show(
+      <>
+        <Notice tone="ok">
+          {v.name} is detached from {host}.
+        </Notice>
+        <Steps title="To clean up" volume={v.uuid} change="detach" host={m.host} />
+      </>,
+    );
+  }
+  return (
+    <Action
+      label="Detach"
+      title={`Detach ${v.name} from ${host}`}
+      kind="danger"
+      confirm={v.name}
+      lasting
+      submit={submit}
+    >
+      <p>The host loses the disk at once, even while it is writing. The data is kept.</p>
+      <Steps title="First release the disk" volume={v.uuid} change="release" host={m.host}>
+        <p>First stop using the disk on the host.</p>
+      </Steps>
+    </Action>
+  );
+}

@@ -56,7 +56,7 @@ export const unknownLosses = (s: Standby) =>
 export const nodeName = (o: Pick<Overview, "nodes">, id?: string) =>
   o.nodes.find((n) => n.id === id)?.name || shortID(id);
 
-const formatLevels = { hostNames: 6, revert: 6, transports: 8 };
+const formatLevels = { hostNames: 6, revert: 6, transports: 8, hostKinds: 9, releasedReverts: 9 };
 
 /** Whether a feature needs a format level that the site has not finalized. */
 export const awaitsUpgrade = (feature: keyof typeof formatLevels, o?: Overview) =>

@@ -1,11 +1,16 @@
 // Dialogs and their fields.
-import type { ComponentChildren as Children, InputHTMLAttributes } from "preact";
-import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { createContext, type ComponentChildren as Children, type InputHTMLAttributes } from "preact";
+import { useContext, useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { currentLogin, messageOf } from "./api";
 import { sentence } from "./format";
 import { Notice } from "./ui";
 
 export type Values = (name: string) => string;
+
+export function valuesOf(form?: HTMLFormElement): Values {
+  const data = new FormData(form);
+  return (name) => String(data.get(name) ?? "");
+}
 
 /** For work that takes a while or has a result to show. */
 export interface Progress {
@@ -23,6 +28,8 @@ export interface ActionProps {
   disabled?: boolean;
   /** Text that the user must type before submitting. */
   confirm?: string;
+  /** The dialog belongs to the enclosing LastingDialogs, so its result stays if the action removes its button. */
+  lasting?: boolean;
   submit: (value: Values, progress: Progress) => Promise<unknown>;
   children: Children;
 }
@@ -30,14 +37,29 @@ export interface ActionProps {
 export const mayChange = () => currentLogin()?.role !== "viewer";
 export const isAdmin = () => currentLogin()?.role === "admin";
 
+const OpenLasting = createContext<((props: ActionProps) => void) | undefined>(undefined);
+
+/** Shows the dialog of the lasting Action that was pressed last. */
+export function LastingDialogs({ children }: { children: Children }) {
+  const [open, setOpen] = useState<{ props: ActionProps; key: number }>();
+  return (
+    <OpenLasting.Provider value={(props) => setOpen({ props, key: (open?.key ?? 0) + 1 })}>
+      {children}
+      {open && <Dialog key={open.key} {...open.props} onClose={() => setOpen(undefined)} />}
+    </OpenLasting.Provider>
+  );
+}
+
 /** A button that opens a form. Users without the role for it do not see it. */
 export function Action(props: ActionProps) {
   // The dialog keeps the props it was opened with, so live updates cannot change what it does.
   const [open, setOpen] = useState<ActionProps>();
+  const openLasting = useContext(OpenLasting);
+  const show = (props.lasting && openLasting) || setOpen;
   if (!(props.admin ? isAdmin() : mayChange())) return null;
   return (
     <>
-      <button class={props.kind} disabled={props.disabled} onClick={() => setOpen(props)}>
+      <button type="button" class={props.kind} disabled={props.disabled} onClick={() => show(props)}>
         {props.label}
       </button>
       {open && <Dialog {...open} onClose={() => setOpen(undefined)} />}
@@ -70,10 +92,11 @@ export function Dialog({
     dialog.current?.showModal();
     return () => stopper.abort();
   }, []);
+  useLayoutEffect(() => void dialog.current?.scrollTo(0, 0), [!shown]); // a long form was submitted at its end
 
   async function onSubmit(event: Event) {
     event.preventDefault();
-    const data = new FormData(event.currentTarget as HTMLFormElement);
+    const value = valuesOf(event.currentTarget as HTMLFormElement);
     setState({ busy: true });
     let keepOpen = false;
     function show(content: Children) {
@@ -81,7 +104,7 @@ export function Dialog({
       setShown({ content });
     }
     try {
-      await submit?.((name) => String(data.get(name) ?? ""), { show, stop: stopper.signal });
+      await submit?.(value, { show, stop: stopper.signal });
       setState({});
       if (!keepOpen) close();
     } catch (error) {
@@ -184,6 +207,7 @@ export function Select({
   options,
   initial = "",
   required,
+  hint,
   onChange,
 }: {
   label: string;
@@ -192,6 +216,7 @@ export function Select({
   options: Record<string, string> | [string, string][];
   initial?: string;
   required?: boolean;
+  hint?: string;
   onChange?: (value: string) => void;
 }) {
   const id = useId();
@@ -208,6 +233,7 @@ export function Select({
         name={name}
         value={value}
         required={required}
+        aria-describedby={hint && `${id}-hint`}
         onChange={(e) => change(e.currentTarget.value)}
       >
         {(Array.isArray(options) ? options : Object.entries(options)).map(([key, text]) => (
@@ -216,6 +242,7 @@ export function Select({
           </option>
         ))}
       </select>
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
     </div>
   );
 }
@@ -226,17 +253,25 @@ export const Choice = ({
   name,
   options,
   initial,
+  onChange,
 }: {
   label: string;
   name: string;
   options: { value: string; label: string; hint: string }[];
   initial?: string;
+  onChange?: (value: string) => void;
 }) => (
   <fieldset class="choice">
     <legend>{label}</legend>
     {options.map((o) => (
       <label key={o.value}>
-        <input type="radio" name={name} value={o.value} defaultChecked={o.value === initial} />
+        <input
+          type="radio"
+          name={name}
+          value={o.value}
+          defaultChecked={o.value === initial}
+          onChange={() => onChange?.(o.value)}
+        />
         <b>{o.label}</b>
         <small>{o.hint}</small>
       </label>
@@ -270,14 +305,22 @@ export const SizeField = ({
   label,
   hint,
   required,
+  unitOf = 2 ** 30,
 }: {
   label: string;
   hint?: string;
   required?: boolean;
+  /** The field starts with the unit in which this size is shown. */
+  unitOf?: number;
 }) => (
   <div class="pair">
     <Field label={label} hint={hint} name="size" type="number" min={0.001} step="any" required={required} />
-    <Select label="Unit" name="unit" options={units} initial="30" />
+    <Select
+      label="Unit"
+      name="unit"
+      options={units}
+      initial={unitOf < 2 ** 30 ? "20" : unitOf < 2 ** 40 ? "30" : "40"}
+    />
   </div>
 );
 

@@ -5,6 +5,12 @@ export function bytes(n: number): string {
   return `${round(n / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power]}`;
 }
 
+/** A size that bytes would round also gets its exact number of MiB. */
+export function exactBytes(n: number): string {
+  const inUnits = n / 1024 ** Math.floor(Math.log2(n) / 10);
+  return Number(round(inUnits)) === inUnits ? bytes(n) : `${bytes(n)} (${number(n / 2 ** 20)} MiB)`;
+}
+
 export function duration(seconds: number): string {
   if (seconds <= 0) return "0 s";
   if (seconds < 0.001) return `${round(seconds * 1e6)} µs`;

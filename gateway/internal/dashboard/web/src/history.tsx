@@ -1,9 +1,11 @@
 // A volume's history: the window as a timeline, and restores to a time in it.
 import { useContext, useState } from "preact/hooks";
 import { call } from "./api";
+import { attachNew } from "./attach";
 import { awaitsUpgrade } from "./fleet";
 import { Action, Field, mayChange, TimeField, timeOf, type Progress, type Values } from "./form";
 import { bytes, duration, timestamp } from "./format";
+import { chosenHost, HostField } from "./hostfields";
 import { usePoll } from "./live";
 import { Revert } from "./revert";
 import { reach, timelinePollMs, Track } from "./timeline";
@@ -37,15 +39,19 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
   const time = <TimeField initial={at} />;
   const mayRevert = !awaitsUpgrade("revert", useContext(Site));
   async function clone(value: Values, { show }: Progress) {
+    const host = await chosenHost(value);
     const made = await call(
       "POST /v1/volumes/{name}/clone",
       { name: v.name },
       { name: value("name").trim(), at: chosen(value) },
     );
     show(
-      <p>
-        <VolumeLink name={made.name} /> holds the state as of {asOf(made)}.
-      </p>,
+      <>
+        <p>
+          <VolumeLink name={made.name} /> holds the state as of {asOf(made)}.
+        </p>
+        {host && (await attachNew(made, host, "clone"))}
+      </>,
     );
   }
   async function rollBack(value: Values, { show }: Progress) {
@@ -57,6 +63,7 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
       <Action label="Clone at a time" submit={clone}>
         {time}
         <Field label="Name" name="name" required />
+        <HostField optional />
       </Action>
       {mayRevert ? (
         <Revert volume={v} at={at} />

@@ -1,11 +1,13 @@
 // Returning a volume to an earlier state in place, and undoing that.
 import { useContext, useState } from "preact/hooks";
 import { call } from "./api";
+import { awaitsUpgrade } from "./fleet";
 import { Action, Select, TimeField, timeOf, type Progress, type Values } from "./form";
 import { timestamp } from "./format";
 import { usePoll } from "./live";
+import { Steps } from "./steps";
 import { reach, timelinePollMs, Track } from "./timeline";
-import type { Snapshot, Volume } from "./types";
+import type { Reverted, Snapshot, Volume } from "./types";
 import { Loaded, Notice, Site } from "./ui";
 
 const undoPrefix = "before-revert-";
@@ -16,20 +18,49 @@ const useSnapshots = (v: Volume) => usePoll("GET /v1/volumes/{name}/snapshots", 
 const usable = (all: Snapshot[] = []) => all.filter((s) => !s.deleted && !s.damage).toReversed();
 
 async function revert(v: Volume, to: { at: string } | { snapshot: string }, value: Values) {
-  return call(
-    "POST /v1/volumes/{name}/revert",
-    { name: v.uuid },
-    { ...to, ignore_offline: !!value("offline") },
+  const request = { ...to, ignore_offline: !!value("offline"), released: !!value("released") || undefined };
+  const done = await call("POST /v1/volumes/{name}/revert", { name: v.uuid }, request);
+  return <Outcome done={done} />;
+}
+
+function Outcome({ done: { volume: v, as_of, undo, unchanged } }: { done: Reverted }) {
+  return (
+    <>
+      <Notice tone="ok">
+        {v.name} {unchanged ? "already has" : "now has"} its content of {timestamp(as_of)}.
+      </Notice>
+      <Steps title="To use the disk again" volume={v.uuid} change="revert" />
+      {undo && (
+        <div class="notice info inline undo">
+          Snapshot {undo} keeps what it had before.
+          <Undo volume={v} snapshot={undo} />
+        </div>
+      )}
+    </>
   );
 }
 
-/** The server refuses a volume that a host uses, but cannot see the hosts of a node that is down. */
-function InUse({ volume: v }: { volume: Volume }) {
-  const down = useContext(Site)?.nodes.filter((n) => n.condition === "down" && !n.witness) ?? [];
-  if (!v.mappings.length) return null;
+/** The gateway cannot tell whether a host that is logged in uses the disk, nor see the hosts of a node that is down. */
+function Release({ volume: v }: { volume: Volume }) {
+  const site = useContext(Site);
+  const { mappings } = site?.volumes.find((s) => s.uuid === v.uuid) ?? v;
+  const down = site?.nodes.filter((n) => n.condition === "down" && !n.witness) ?? [];
+  const mayStayLoggedIn = mappings.some((m) => m.host_name) && !awaitsUpgrade("releasedReverts", site);
+  if (!mappings.length) return null;
   return (
     <>
-      <p>First unmount the disk on its host, and log the host out or detach the volume.</p>
+      <Steps title="First release the disk" volume={v.uuid} change="release">
+        <p>The gateway refuses the revert while a host uses the disk, and then says what to do.</p>
+      </Steps>
+      {mayStayLoggedIn && (
+        <div class="field">
+          <label class="check">
+            <input type="checkbox" name="released" required />
+            The disk is released: it is unmounted, or its guest is shut off
+          </label>
+          <small>The revert waits until the disk has had no write for ten seconds.</small>
+        </div>
+      )}
       {down.length > 0 && (
         <label class="check">
           <input type="checkbox" name="offline" required />
@@ -120,24 +151,35 @@ export function Revert({
     const to = value("snapshot")
       ? { snapshot: value("snapshot") }
       : { at: timeOf(value, Number(value("picked"))) };
-    const { as_of, undo, unchanged } = await revert(v, to, value);
-    show(
-      <Notice tone="ok">
-        {v.name} {unchanged ? "already has" : "now has"} its content of {timestamp(as_of)}.
-        {undo && ` Snapshot ${undo} keeps what it had before.`}
-      </Notice>,
-    );
+    show(await revert(v, to, value));
   }
   return (
-    <Action label="Revert" title={`Revert ${v.name} to an earlier state`} submit={submit}>
+    <Action label="Revert" title={`Revert ${v.name} to an earlier state`} lasting submit={submit}>
       <StateFields volume={v} at={at} snapshot={snapshot} />
       <p>
         The volume keeps its hosts and settings. A snapshot saves its present content, so you can undo this.
       </p>
-      <InUse volume={v} />
+      <Release volume={v} />
     </Action>
   );
 }
+
+const Undo = ({ volume: v, snapshot }: { volume: Volume; snapshot: string }) => (
+  <div class="actions">
+    <Action
+      label="Undo"
+      title={`Undo the revert of ${v.name}`}
+      lasting
+      submit={async (value, { show }) => show(await revert(v, { snapshot }, value))}
+    >
+      <p>
+        The volume returns to snapshot {snapshot}. A new snapshot saves its present content, with all writes
+        since the revert.
+      </p>
+      <Release volume={v} />
+    </Action>
+  </div>
+);
 
 /** Offers the undo for a day. After that, Revert still lists its snapshot. */
 export function UndoRevert({ volume: v, now }: { volume: Volume; now: string }) {
@@ -146,19 +188,7 @@ export function UndoRevert({ volume: v, now }: { volume: Volume; now: string }) 
   return (
     <div class="notice info inline undo">
       This volume was reverted on {timestamp(saved.created)}.
-      <div class="actions">
-        <Action
-          label="Undo"
-          title={`Undo the revert of ${v.name}`}
-          submit={(value) => revert(v, { snapshot: saved.name }, value)}
-        >
-          <p>
-            The volume returns to snapshot {saved.name}. A new snapshot saves its present content, with all
-            writes since the revert.
-          </p>
-          <InUse volume={v} />
-        </Action>
-      </div>
+      <Undo volume={v} snapshot={saved.name} />
     </div>
   );
 }

@@ -21,12 +21,3 @@ export function joinCommands(login: string, flags: string[]): string {
     "isergate status --wait 1h --ready",
   ].join(" &&\n");
 }
-
-/** Removes a disk's multipath device and its paths from a Linux host. It stops if the disk is in use. */
-export const removalCommands = (naa: string) =>
-  [
-    `map=$(realpath -e ${quote(`/dev/disk/by-id/dm-uuid-mpath-3${naa}`)})`,
-    'paths=$(ls "/sys/block/${map##*/}/slaves")',
-    'multipath -f "$map"',
-    'for path in $paths; do echo 1 >"/sys/block/$path/device/delete"; done',
-  ].join(" &&\n");

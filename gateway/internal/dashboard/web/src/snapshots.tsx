@@ -2,9 +2,11 @@
 import { useContext, useState } from "preact/hooks";
 import { MapDisk, Unmap } from "./actions";
 import { call, url } from "./api";
+import { attachNew } from "./attach";
 import { awaitsUpgrade } from "./fleet";
-import { Action, Field, mayChange, SizeField, sizeOf, type Values } from "./form";
+import { Action, Field, mayChange, SizeField, sizeOf, type Progress, type Values } from "./form";
 import { bytes, count, number, timestamp } from "./format";
+import { chosenHost, HostField } from "./hostfields";
 import { ExportImage } from "./images";
 import { usePoll } from "./live";
 import { Revert } from "./revert";
@@ -61,16 +63,19 @@ const Flatten = ({ volume: v }: { volume: Volume }) => (
 function SnapshotActions({ snapshot: s, volume: v }: { snapshot: Snapshot; volume: Volume }) {
   const mayRevert = !awaitsUpgrade("revert", useContext(Site));
   const name = `${s.volume}@${s.name}`;
-  async function clone(value: Values) {
+  async function clone(value: Values, { show }: Progress) {
     const request = { snapshot: s.uuid, name: value("name").trim(), size_bytes: sizeOf(value) };
-    await call("POST /v1/volumes/{name}/clone", { name: s.volume }, request);
-    location.hash = url`/volumes/${request.name}`;
+    const host = await chosenHost(value);
+    const made = await call("POST /v1/volumes/{name}/clone", { name: s.volume }, request);
+    if (host) show(await attachNew(made, host, "clone"));
+    else location.hash = url`/volumes/${made.name}`;
   }
   return (
     <div class="actions">
-      <Action label="Clone" title={`Clone ${name}`} submit={clone}>
+      <Action label="Clone" title={`Clone ${name}`} lasting submit={clone}>
         <Field label="Name" name="name" required />
-        <SizeField label="Size" hint={`Leave empty for ${bytes(s.size_bytes)}.`} />
+        <SizeField label="Size" hint={`Leave empty for ${bytes(s.size_bytes)}.`} unitOf={s.size_bytes} />
+        <HostField optional />
       </Action>
       {s.mappings[0] ? <Unmap {...s.mappings[0]} volume={name} /> : <MapDisk name={name} />}
       <ExportImage name={name} size={s.size_bytes} />

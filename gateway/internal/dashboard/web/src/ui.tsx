@@ -139,8 +139,16 @@ export const Facts = ({ of }: { of: Record<string, Children> }) => (
 );
 
 /** Folds away what daily work does not need. */
-export const Details = ({ title = "Details", children }: { title?: string; children: Children }) => (
-  <details class="details">
+export const Details = ({
+  title = "Details",
+  onToggle,
+  children,
+}: {
+  title?: string;
+  onToggle?: (open: boolean) => void;
+  children: Children;
+}) => (
+  <details class="details" onToggle={(e) => onToggle?.(e.currentTarget.open)}>
     <summary>{title}</summary>
     <div>{children}</div>
   </details>
@@ -368,10 +376,13 @@ export const Script = ({ text }: { text: string }) => (
   </pre>
 );
 
-/** Commands in a dialog, for pasting into a shell. */
-export const Commands = ({ text }: { text: string }) => (
+/** Commands in a dialog, for pasting into a shell. The place says where they belong. */
+export const Commands = ({ text, place }: { text: string; place?: string }) => (
   <div class="commands">
+    <header>
+      <small>{place}</small>
+      <Copy text={text} />
+    </header>
     <Script text={text} />
-    <Copy text={text} />
   </div>
 );

@@ -72,7 +72,12 @@ async function provision() {
   await page.keyboard.press("Escape");
   await gone("dialog");
   expectErrors();
-  await act("Resize", { "New size": "500" });
+  await press("Resize");
+  await fill({ "New size": "500" });
+  await see("dialog [role=status]", "from 200 GiB (204,903 MiB) to 500 GiB");
+  await start();
+  await see("dialog pre", "iscsiadm -m session --rescan");
+  await close();
   await tab("Summary");
   await see("dd", "500 GiB");
   await tab("Manage");

@@ -17,7 +17,6 @@ import {
   markup,
   page,
   press,
-  pressIn,
   run,
   screenshots,
   see,
@@ -129,7 +128,10 @@ async function revertAndUndo(disk: string) {
   await close();
   assert.equal(await ask(`written-blocks ${disk}`), "256");
   await loggedOut();
-  await act("Undo");
+  await press("Undo");
+  await start();
+  await see("dialog [role=alert]", "now has its content of");
+  await close();
   assert.equal(await ask(`written-blocks ${disk}`), "261");
   await act("Unprotect");
 }
@@ -146,6 +148,7 @@ async function serveHost() {
   await fill({ Labels: "team=app" });
   await start();
   await see("dialog [role=alert]", "data is attached to app1");
+  await unfold("Or paste the script");
   const script = await find("dialog pre", "iscsiadm").innerText();
   const login = [/for target in /, /auth\.username /, /auth\.password /].map(
     (key) => script.match(new RegExp(`${key.source}'?([^';\\n]+)`, "m"))?.[1] ?? assert.fail(script),
@@ -153,8 +156,6 @@ async function serveHost() {
   const disks = () => ask(`disks ${initiator} ${login.join(" ")}`);
   assert.equal(await disks(), "1");
   await inspect("attached");
-  await choose("Kind of host", "esxi");
-  await see("dialog pre", "esxcli");
   await close();
   await see("tr", /data.*Online.*app1.*Fast/);
   const v = await api<Volume>("volumes/data");
@@ -177,6 +178,8 @@ async function serveHost() {
   await press("Attach");
   await choose("Host", "app2");
   await start();
+  await see("dialog pre", /mkfs[^]*\/srv\/logs/);
+  await unfold("Or paste the script");
   await see("dialog pre", /"\$1" .* '?logs/);
   await close();
   assert.equal(await disks(), "2");
@@ -184,10 +187,16 @@ async function serveHost() {
   await press("Attach");
   await see("dialog [role=alert]", "app2 can already write to this volume");
   await close();
-  await pressIn("Hosts", "Connect");
+  await visit("hosts");
+  await press("Connect");
   await see("dialog pre", /"\$1" .* '?logs/);
   await close();
-  await actOn("app2", "Detach", { "Type logs to confirm": "logs" });
+  await visit("volumes/logs");
+  await press("Detach");
+  await fill({ "Type logs to confirm": "logs" });
+  await start();
+  await see("dialog [role=alert]", "logs is detached from app2");
+  await close();
   await see(".empty", "Not attached");
   assert.equal(await disks(), "1");
   await visit("overview");

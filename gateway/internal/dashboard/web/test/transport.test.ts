@@ -17,8 +17,8 @@ import {
 } from "./browser";
 
 async function setTransport(name: string) {
-  await find("tr", "db1").getByRole("button", { name: "Set transport" }).press("Enter");
-  await choose("Transport", name);
+  await find("tr", "db1").getByRole("button", { name: "Change" }).press("Enter");
+  await page.getByRole("radio", { name }).check();
   await submit();
 }
 
@@ -26,7 +26,7 @@ async function reportWrongPath() {
   await page.goto(await ask("link"));
   await see("main", "Recent events"); // the login ends by opening the overview
   await visit("hosts");
-  await see("tr", /db1.*Connected, 1 path.*TCPNot stated/);
+  await see("tr", /db1.*Connected, 1 path.*TCPNot set/);
   await setTransport("iSER");
   await see("tr", /db1.*1 of 1 path.*TCP instead of iSER with .*iSER/);
   await inspect("wrong-transport");
@@ -43,10 +43,10 @@ async function showCommands() {
 async function keepTransport() {
   await setTransport("TCP");
   await actOn("db1", "Rename", { Name: "db2" });
-  await see("tr", /db2.*Connected, 1 pathTCP(?!Not stated)/);
+  await see("tr", /db2QEMU without libvirt.*Connected, 1 pathTCP(?!Not set)/);
   await press("Add host");
   await fill({ Name: "spare", "Initiator name": "iqn.2026-11.com.example:spare" });
-  await choose("Transport", "iSER");
+  await page.getByRole("radio", { name: "iSER" }).check();
   await submit();
   await see("tr", /spare.*Not connectediSER/);
 }

@@ -1,10 +1,11 @@
 import { useState } from "preact/hooks";
 import { RefusedLogins } from "../access";
 import { call, url } from "../api";
-import { ConnectHost, InitiatorField } from "../attach";
+import { ConnectHost } from "../attach";
 import { awaitsUpgrade, iops, sorted, throughput, type SortKeys } from "../fleet";
-import { Action, Field, mayChange, Select, type Values } from "../form";
+import { Action, Field, mayChange, type Values } from "../form";
 import { bytes, compact, number } from "../format";
+import { addHost, InitiatorField, KindAndTransport, kindNames } from "../hostfields";
 import { usePoll } from "../live";
 import { Latency } from "../load";
 import { connection, transportNames, transportOf } from "../paths";
@@ -22,51 +23,41 @@ const hostKeys: SortKeys<Host> = {
 const figures = ["IOPS", "Throughput", "Latency"];
 const firstOrder = (column: string) => (figures.includes(column) ? `-${column}` : column);
 
-const nameHost = (value: Values, initiator: string, rename: boolean) =>
-  call(
-    "PUT /v1/hosts/{host}",
-    { host: value("name").trim() },
-    { initiator, rename, transport: value("transport") || undefined },
-  );
-
 const AddHost = ({ overview: o }: { overview: Overview }) => (
   <Action
     label="Add host"
     kind="primary"
-    submit={(value) => nameHost(value, value("initiator").trim(), false)}
+    submit={(value) => addHost(value, value("name").trim(), value("initiator").trim())}
   >
     <Field label="Name" name="name" required placeholder="web1" />
     <InitiatorField suggestions={[...new Set(o.refused_logins.map((r) => r.initiator))]} />
-    {!awaitsUpgrade("transports", o) && (
-      <Select label="Transport" name="transport" options={{ "": "Not stated", ...transportNames }} />
-    )}
+    <KindAndTransport optional />
     <p>The host has no access until you attach a volume to it.</p>
   </Action>
 );
 
-const SetTransport = ({ host: h }: { host: Host }) => (
-  <Action
-    label="Set transport"
-    title={`Set the transport of ${h.name ?? h.initiator}`}
-    submit={(value) =>
-      call("PATCH /v1/hosts/{host}", { host: h.name ?? h.initiator }, { transport: value("transport") })
-    }
-  >
-    <Select
-      label="Transport"
-      name="transport"
-      initial={h.transport ?? "none"}
-      options={{ none: "Not stated", ...transportNames }}
-    />
-    <p>To move the host's paths, then choose Connect and run the script there.</p>
-  </Action>
-);
+function ChangeHost({ host: h }: { host: Host }) {
+  const host = h.name ?? h.initiator;
+  function submit(value: Values) {
+    const kind = value("kind") === (h.kind ?? "none") ? "" : value("kind"); // any kind clears connected_as
+    return call("PATCH /v1/hosts/{host}", { host }, { transport: value("transport"), kind });
+  }
+  return (
+    <Action label="Change" title={`Change ${host}`} submit={submit}>
+      <KindAndTransport optional kind={h.kind} transport={h.transport} nameless={!h.name} />
+      <p>The host's sessions stay as they are. To apply the change there, choose Connect afterwards.</p>
+    </Action>
+  );
+}
 
 const HostActions = ({ host: h, overview }: { host: Host; overview: Overview }) => (
   <div class="actions">
-    {h.volumes.length > 0 && <ConnectHost host={h.name ?? h.initiator} />}
-    {!awaitsUpgrade("transports", overview) && <SetTransport host={h} />}
-    <Action label={h.name ? "Rename" : "Set name"} submit={(value) => nameHost(value, h.initiator, true)}>
+    {h.volumes.length > 0 && <ConnectHost host={h} />}
+    {!awaitsUpgrade("transports", overview) && <ChangeHost host={h} />}
+    <Action
+      label={h.name ? "Rename" : "Set name"}
+      submit={(value) => addHost(value, value("name").trim(), h.initiator, true)}
+    >
       <Field
         label="Name"
         name="name"
@@ -100,11 +91,22 @@ function Connection({ host }: { host: Host }) {
 
 function Transport({ host }: { host: Host }) {
   const transport = transportOf(host);
-  if (!transport) return <span class="muted">Not stated</span>;
+  if (!transport) return <span class="muted">Not set</span>;
   return (
     <>
       {transportNames[transport]}
-      {!host.transport && <small>Not stated</small>}
+      {!host.transport && <small>Not set</small>}
+    </>
+  );
+}
+
+function Name({ host: h }: { host: Host }) {
+  const kind = h.kind ?? h.connected_as;
+  return (
+    <>
+      {h.name ? <b>{h.name}</b> : <span class="muted">No name</span>}
+      {kind && <div>{kindNames[kind] ?? kind}</div>}
+      <small>{h.initiator}</small>
     </>
   );
 }
@@ -169,12 +171,7 @@ export function HostsPage({ overview }: { overview: Overview }) {
                   query ? "No host matches the filter." : "No hosts yet. Add one, then attach a volume to it."
                 }
                 columns={{
-                  Name: (h) => (
-                    <>
-                      {h.name ? <b>{h.name}</b> : <span class="muted">No name</span>}
-                      <small>{h.initiator}</small>
-                    </>
-                  ),
+                  Name: (h) => <Name host={h} />,
                   Status: (h) => <Connection host={h} />,
                   Transport: (h) => <Transport host={h} />,
                   IOPS: (h) => compact(iops(h.load)),

@@ -1,7 +1,8 @@
 import { MapDisk, Unmap, VolumeActions } from "../actions";
 import { url } from "../api";
-import { ConnectHost, Detach } from "../attach";
+import { ConnectDisk, Detach } from "../attach";
 import { hostOfMapping, labelsOf, noLoad } from "../fleet";
+import { LastingDialogs } from "../form";
 import { bytes, number, readableURLs, sentence, timestamp } from "../format";
 import { VolumeHistory } from "../history";
 import { ExportImage } from "../images";
@@ -27,7 +28,7 @@ import { ConnectLink, Initiators } from "./targets";
 
 const MappingActions = ({ volume: v, mapping: m }: { volume: Volume; mapping: Mapping }) => (
   <div class="actions">
-    {m.host ? <ConnectHost host={hostOfMapping(m)} /> : <ConnectLink target={m.target} />}
+    {m.host ? <ConnectDisk volume={v} mapping={m} /> : <ConnectLink target={m.target} />}
     {m.host ? <Detach volume={v} mapping={m} /> : <Unmap {...m} volume={v.name} />}
   </div>
 );
@@ -220,7 +221,7 @@ export function VolumePage({
     volume.error ??
     (summary?.stale || volume.data?.state === "standby" ? "the owner is not reporting" : undefined);
   return (
-    <>
+    <LastingDialogs>
       <Heading
         title={name}
         status={
@@ -266,6 +267,6 @@ export function VolumePage({
           )}
         </Loaded>
       )}
-    </>
+    </LastingDialogs>
   );
 }
