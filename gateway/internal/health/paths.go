@@ -71,7 +71,7 @@ func connectCommand(host, inferred string) string {
 	if inferred != "" {
 		flag = " --transport " + inferred
 	}
-	return fmt.Sprintf("isergate host connect %s%s | ssh %[1]s sh", host, flag)
+	return fmt.Sprintf("isergate host connect %s%s | ssh root@%[1]s sh", host, flag)
 }
 
 // paths finds the hosts that lack sessions, or have the wrong ones.

@@ -48,7 +48,7 @@ func TestManyHostsAreThreeNotices(t *testing.T) {
 		"100 hosts (h001, h005, h009, ...) have no session with nodes gw-b and gw-c, which leaves one path.",
 		"100 hosts (h002, h006, h010, ...) have no session with node gw-c.",
 	} {
-		command := fmt.Sprintf("isergate host connect h%03d | ssh h%03[1]d sh", i)
+		command := fmt.Sprintf("isergate host connect h%03d | ssh root@h%03[1]d sh", i)
 		if p := problems[i]; p.Code != pathCodes[i] || p.Summary != want || p.Command != command || len(p.Hosts) != 100 {
 			t.Errorf("%s: %q, %q, %d hosts", p.Code, p.Summary, p.Command, len(p.Hosts))
 		}

@@ -155,4 +155,4 @@ func warnOfDependentHosts(ctx context.Context, c *cli.Env, node *api.Client, nam
 	}
 }
 
-const connectAdvice = `to add paths, run "isergate host connect HOST | ssh HOST sh", or log the host in to another server`
+const connectAdvice = `to add paths, run "isergate host connect HOST | ssh root@HOST sh", or log the host in to another server`

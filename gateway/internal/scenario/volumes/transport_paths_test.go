@@ -69,7 +69,7 @@ func TestWrongTransportIsReported(t *testing.T) {
 		s.logIn("iser", 0, 1)
 		s.logIn("tcp", 2)
 		s.wantAfter(30 * time.Second)
-		fallback := "wrong_transport: Host db1 uses TCP instead of iSER with node a3. isergate host connect db1 --transport iser | ssh db1 sh"
+		fallback := "wrong_transport: Host db1 uses TCP instead of iSER with node a3. isergate host connect db1 --transport iser | ssh root@db1 sh"
 		s.wantAfter(70*time.Second, fallback)
 
 		// The problem outlasts the restart of that node, and a new login over TCP.
@@ -87,7 +87,7 @@ func TestWrongTransportIsReported(t *testing.T) {
 		s.wantAfter(20 * time.Second)
 		s.logIn("tcp", 0, 1)
 		s.wantAfter(20 * time.Second)
-		s.wantAfter(40*time.Second, "wrong_transport: Host db1 uses iSER instead of TCP with node a3. isergate host connect db1 | ssh db1 sh")
+		s.wantAfter(40*time.Second, "wrong_transport: Host db1 uses iSER instead of TCP with node a3. isergate host connect db1 | ssh root@db1 sh")
 
 		// That path is enough for the maintenance of another node.
 		s.sessions[1].Close()
@@ -107,7 +107,7 @@ func TestSiteWithOnlyISERPortals(t *testing.T) {
 		ctx, c := t.Context(), s.Nodes[0].Client
 		s.logIn("iser", 0)
 		s.wantAfter(70*time.Second,
-			"single_path: Host db1 has no session with nodes a2 and a3, which leaves one path. isergate host connect db1 --transport iser | ssh db1 sh")
+			"single_path: Host db1 has no session with nodes a2 and a3, which leaves one path. isergate host connect db1 --transport iser | ssh root@db1 sh")
 		s.logIn("iser", 1, 2)
 		s.wantAfter(time.Second)
 		NoError(t, c.StartMaintenance(ctx, "a1", api.StartMaintenance{DurationSeconds: 3600}))
