@@ -48,7 +48,7 @@ var parts = []part{
 	{name: "long-e2e", tier: testtier.Long, match: `/e2e `},
 	{name: "long", tier: testtier.Long},
 	{name: "packages", release: true, shell: "make dist", tier: testtier.Lab, match: ` TestDist`, env: []string{"ISERGATE_DIST=$PWD/dist"}},
-	{name: "lab-paths", release: true, lane: alone, tier: testtier.Lab, match: ` TestSiteLabHostChangesPaths$`},
+	{name: "lab-paths", release: true, lane: alone, tier: testtier.Lab, match: ` Test(SiteLabHostChangesPaths|KeepalivedRecipe)$`},
 	{name: "lab-site", release: true, tier: testtier.Lab, match: ` TestSiteLab`},
 	{name: "lab-kubernetes", shell: ".ci/kubernetes", tier: testtier.Lab, match: ` TestLinux(Chart|CSI|Kubernetes)`},
 	{name: "lab-stores", release: true, shell: ".ci/stores", tier: testtier.Lab, match: ` TestStores`},
