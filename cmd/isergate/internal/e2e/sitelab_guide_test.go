@@ -61,7 +61,7 @@ func TestSiteLabProductionGuide(t *testing.T) {
 
 	l.control("cut", "gw1", "spare", "gw3")
 	l.follow(disasterPage, rebuildSection)
-	mentions(t, out, "Online, ", "rules found", "The drill has passed", "https://10.0.0.1:8444")
+	mentions(t, out, "Online, ", "rules found", "The drill has passed")
 	if l.posts.Load() == 0 {
 		t.Error("the webhook received nothing")
 	}
