@@ -13,7 +13,8 @@ const UndoSnapshotPrefix = "before-revert-"
 type Reverter interface {
 	// RevertVolume takes a snapshot of a volume, and then replaces its content. Everything else
 	// about the volume stays. It fails with ReasonVolumeInUse while a host is logged in to one of
-	// the volume's targets, except for QEMU guests that use other disks. It can be repeated, and needs format level 6.
+	// the volume's targets, except for QEMU guests that use other disks. After a node's restart, it
+	// waits up to 45 seconds for such guests to return. It can be repeated, and needs format level 6.
 	RevertVolume(ctx context.Context, volume string, r RevertVolume) (Reverted, error)
 }
 

@@ -36,6 +36,8 @@ type HostStep struct {
 	OnHost bool `json:"on_host,omitempty"`
 	// ConnectKind is set if the commands pass the result of ConnectHost for this kind to the host.
 	ConnectKind string `json:"connect_kind,omitempty"`
+	// Unverifiable marks a step of ChangeRelease whose result the gateway cannot see, so the revert needs Released.
+	Unverifiable bool `json:"unverifiable,omitempty"`
 	// XML is the disk's definition that the commands give to libvirt.
 	XML string `json:"xml,omitempty"`
 }

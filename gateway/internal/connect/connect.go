@@ -23,6 +23,9 @@ const (
 	QEMU             = "qemu"
 )
 
+// GuestsLogIn reports whether each guest's QEMU logs in on a kind of host.
+func GuestsLogIn(kind string) bool { return kind == Libvirt || kind == QEMU }
+
 // Host is what the commands are made from.
 type Host struct {
 	Target    api.Target
@@ -54,7 +57,7 @@ func (h Host) onlyPortal() string { return cmp.Or(h.Floating, h.Portals[0]) }
 // Text returns the commands for one of api.ConnectKinds.
 func Text(kind string, h Host) (string, error) {
 	portal := h.Portals[0]
-	if kind == QEMU || kind == Libvirt {
+	if GuestsLogIn(kind) {
 		portal = h.onlyPortal()
 	}
 	host, _, _ := net.SplitHostPort(portal)

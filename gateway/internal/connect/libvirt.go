@@ -28,6 +28,9 @@ func DiskXML(kind string, h Host, d api.Attachment, device string) string {
 func networkDisk(h Host, d api.Attachment, device string) string {
 	host, port, _ := net.SplitHostPort(h.onlyPortal()) // portals are validated
 	source := fmt.Sprintf("  <source protocol='iscsi' name='%s/%d'>\n    <host name='%s' port='%s'/>\n", h.Target.Name, d.LUN, html.EscapeString(host), port)
+	if h.Floating == "" {
+		source += "    <!-- There is no failover: the guest stops while this node is down. -->\n"
+	}
 	if user := h.ACL.CHAPUser; user != "" {
 		source += fmt.Sprintf("    <auth username='%s'><secret type='iscsi' usage='%s'/></auth>\n", html.EscapeString(user), h.Target.Name)
 	}

@@ -44,8 +44,8 @@ func TestEachGuestGetsOnlyItsDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, d := range h.Disks {
-		out, err := exec.Command("sh", "-euc", `virsh() { echo "$2"; grep serial; }; DOMAIN=other `+guestVariable(d)+"=vm\n"+text).CombinedOutput()
-		if got := strings.Fields(string(out)); err != nil || len(got) != 2 || got[0] != "vm" || got[1] != "<serial>"+d.NAA+"</serial>" {
+		out, err := exec.Command("sh", "-euc", `virsh() { echo "$2"; grep "serial\|'vda'" | tr -d ' '; }; DOMAIN=other `+guestVariable(d)+"=vm\n"+text).CombinedOutput()
+		if got := strings.Fields(string(out)); err != nil || len(got) != 3 || got[0] != "vm" || got[2] != "<serial>"+d.NAA+"</serial>" {
 			t.Errorf("%s: %v: %s", diskName(d), err, out)
 		}
 	}

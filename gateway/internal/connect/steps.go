@@ -16,7 +16,8 @@ type Change struct {
 	Kind string         // one of api.HostKinds
 	// Implied means that "host connect" uses Kind without being told.
 	Implied bool
-	// Shared means that another host can write to the disk. A resize counts only the hosts before this one.
+	// Shared means that another host can write to the disk. So that only one host grows a file system or
+	// starts a guest, a resize counts only the hosts before this one, and a revert those of its kind after it.
 	Shared bool
 	// LastDisk means that the host has no disk left.
 	LastDisk bool
@@ -25,16 +26,21 @@ type Change struct {
 }
 
 // Steps returns what a host needs for a change of one of its disks.
-func Steps(c Change) []api.HostStep {
+func Steps(c Change) (steps []api.HostStep) {
 	switch c.Kind {
 	case Multipath:
-		return c.multipathSteps()
+		steps = c.multipathSteps()
 	case LibvirtMultipath, Libvirt:
-		return c.libvirtSteps()
+		steps = c.libvirtSteps()
 	case QEMU:
-		return c.qemuSteps()
+		steps = c.qemuSteps()
+	default:
+		steps = c.otherSteps()
 	}
-	return c.otherSteps()
+	for i := range steps {
+		steps[i].Unverifiable = c.Name == api.ChangeRelease && !GuestsLogIn(c.Kind)
+	}
+	return steps
 }
 
 // StepsByHand returns the steps for the hosts of a volume that have no name.
@@ -128,13 +134,17 @@ func (c Change) libvirtSteps() []api.HostStep {
 		return []api.HostStep{c.onHost(`If the guest runs on {host}, shut it down there, and wait until it is "shut off".`+otherName,
 			fmt.Sprintf("virsh shutdown %s\nvirsh domstate %[1]s", guest))}
 	case api.ChangeRevert:
-		start := c.onHost("To start the guest on {host}, run this there."+otherName, "virsh start "+guest)
+		var steps []api.HostStep
 		if kernel {
-			return []api.HostStep{c.script("Replace the disk's old devices on {host}."), start}
+			steps = append(steps, c.script("Replace the disk's old devices on {host}."))
 		}
-		return []api.HostStep{start}
+		if c.Shared {
+			return steps
+		}
+		const start = "Start the guest, on one hypervisor only, such as {host}. The flag discards any saved memory, which would corrupt the disk."
+		return append(steps, c.onHost(start+otherName, "virsh start "+guest+" --force-boot"))
 	case api.ChangeDetach:
-		undefine := c.say(`On {host}, remove the disk from its guest with "virsh detach-disk --persistent".`)
+		undefine := c.say(`On {host}, remove the disk from its guest with "virsh detach-disk GUEST DEVICE --persistent". "virsh domblklist GUEST" lists the devices.`)
 		if kernel {
 			return []api.HostStep{undefine, c.removeDevices()}
 		}
@@ -161,7 +171,10 @@ func (c Change) qemuSteps() []api.HostStep {
 	case api.ChangeRelease:
 		return []api.HostStep{c.say("On {host}, shut down the guest that has the disk, and wait until its QEMU has ended.")}
 	case api.ChangeRevert:
-		return []api.HostStep{c.say("On {host}, start the guest with its unchanged QEMU options.")}
+		if c.Shared {
+			return nil
+		}
+		return []api.HostStep{c.say("Boot the guest with its unchanged QEMU options, on one hypervisor only, such as {host}. Do not resume it from saved memory.")}
 	case api.ChangeDetach:
 		return []api.HostStep{c.say("On {host}, remove the disk from its guest's QEMU options.")}
 	}

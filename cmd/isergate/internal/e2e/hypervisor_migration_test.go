@@ -57,10 +57,15 @@ virsh start %[1]s`, name, g.run("host", "connect", "kvm", "--volume", name)))
 	if state := readKeeper(t, g, "web"); state.AtBoot != 0 {
 		t.Fatalf("the guest has booted again: %+v", state)
 	}
-	var reverted result
-	c.until("the guest's session has ended", func() bool { reverted = g.try("volume", "revert", "web@s"); return reverted.code == 0 })
-	a.run(printedCommand(t, reverted.stdout, "virsh start "))
-	advance("web")
+	revert := func() {
+		var reverted result
+		c.until("the guest's session has ended", func() bool { reverted = g.try("volume", "revert", "web@s"); return reverted.code == 0 })
+		a.run(printedCommand(t, reverted.stdout, "virsh start "))
+		advance("web")
+	}
+	revert()
+	a.run("virsh managedsave web") // it too is "shut off"
+	revert()
 	advance("mail")
 	a.run("virsh destroy web; virsh destroy mail")
 	if saved, web, mail := readKeeper(t, g, "web@s"), readKeeper(t, g, "web"), readKeeper(t, g, "mail"); web.AtBoot != saved.Writes || mail.AtBoot != 0 {

@@ -56,7 +56,9 @@ func TestStepsFollowTheKindOfHost(t *testing.T) {
 	s.OK("host connect kvm1 --volume mail --device vdb", "<target dev='vdb'")
 	s.OK("volume attach web kvm2", "its guest can migrate to kvm2")
 	s.OK("volume resize web +1M", "Grow the device on kvm1", "Grow the device on kvm2")
-	s.OK("volume revert web@s", "virsh start web")
+	if out := s.OK("volume revert web@s", "connect kvm1 |", "connect kvm2 |"); strings.Count(out, "virsh start web --force-boot") != 1 {
+		t.Errorf("the guest must boot once:\n%s", out)
+	}
 	s.OK("volume detach web kvm1", "virsh detach-disk", "host connect kvm1 | ssh")
 	s.OK("host set kvm1 --kind qemu", "is qemu")
 	s.OK("volume resize mail +1M", "block_resize DRIVE 2097152B")

@@ -82,7 +82,7 @@ func printNewVolume(ctx context.Context, c *cli.Env, node *api.Client, v api.Vol
 			}
 			cmdshared.PrintSteps(ctx, w, node, v.UUID, change, attached.HostName)
 		} else if attached != nil {
-			printAttachment(w, *attached)
+			printAttachment(w, *attached, "")
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -35,14 +34,17 @@ number is refused.`,
 				return err
 			}
 			cmdshared.WarnOfSourceInUse(ctx, c, node, args[0])
-			warnOfOtherWriters(ctx, c, node, a)
-			noteOtherLUNs(ctx, c, node, a)
+			kinds := statedKinds(ctx, node, a)
+			warnOfOtherWriters(ctx, c, node, a, kinds)
+			if kind := kinds[a.Host]; kind == "" || kind == "esxi" {
+				noteOtherLUNs(ctx, c, node, a)
+			}
 			if a.FormerLUN != nil {
 				c.Note("the disk is now LUN %d, because a QEMU guest may still have LUN %d open, and would corrupt it. "+
 					"To get that number back, make sure that the disk's guest is shut down, detach the disk, and attach it with --lun %[2]d", a.LUN, *a.FormerLUN)
 			}
 			return c.Print(a, func(w io.Writer) {
-				if printAttachment(w, a); a.HostName != "" {
+				if printAttachment(w, a, kinds[a.Host]); a.HostName != "" {
 					cmdshared.PrintSteps(ctx, w, node, args[0], api.ChangeAttach, a.HostName)
 				}
 			})
@@ -74,7 +76,7 @@ func volumeAttachmentsCommand(c *cli.Env) *cobra.Command {
 }
 
 // warnOfOtherWriters names the other hosts and targets that can write to a disk attached for writing.
-func warnOfOtherWriters(ctx context.Context, c *cli.Env, node *api.Client, a api.Attachment) {
+func warnOfOtherWriters(ctx context.Context, c *cli.Env, node *api.Client, a api.Attachment, kinds map[string]string) {
 	if a.ReadOnly || a.Snapshot != "" {
 		return
 	}
@@ -83,24 +85,30 @@ func warnOfOtherWriters(ctx context.Context, c *cli.Env, node *api.Client, a api
 	for _, m := range v.Mappings {
 		switch {
 		case m.ReadOnly || m.Target == a.Target:
+		case kinds[a.Host] == "libvirt-multipath" && kinds[m.Host] == kinds[a.Host]: // so that the guest can migrate
 		case m.Host == "":
 			writers = append(writers, "the hosts of "+m.Target)
 		default:
 			writers = append(writers, view.HostOf(m.HostName, m.Host))
 		}
 	}
-	if writers != nil && !onlyHypervisors(ctx, node, v.Mappings) {
+	if writers != nil {
 		c.Warn("%s can also write to volume %s. Two hosts that mount it will corrupt it, unless they use a cluster file system",
 			view.ShortList(writers), a.Volume)
 	}
 }
 
-// onlyHypervisors reports whether all writers share the disk so that its guest can migrate.
-func onlyHypervisors(ctx context.Context, node *api.Client, mappings []api.Mapping) bool {
-	hosts, _ := node.Hosts(ctx) // without them, the warning stands
-	return !slices.ContainsFunc(mappings, func(m api.Mapping) bool {
-		return !m.ReadOnly && !slices.ContainsFunc(hosts, func(h api.Host) bool { return h.Initiator == m.Host && h.Kind == "libvirt-multipath" })
-	})
+// statedKinds returns the kinds of hosts by initiator, if the disk was attached to a named one.
+func statedKinds(ctx context.Context, node *api.Client, a api.Attachment) map[string]string {
+	if a.HostName == "" {
+		return nil
+	}
+	hosts, _ := node.Hosts(ctx) // without them, the output suits the default kind
+	kinds := map[string]string{}
+	for _, h := range hosts {
+		kinds[h.Initiator] = h.Kind
+	}
+	return kinds
 }
 
 // noteOtherLUNs names the hosts that have an attached disk at another number.
@@ -118,10 +126,12 @@ func noteOtherLUNs(ctx context.Context, c *cli.Env, node *api.Client, a api.Atta
 	}
 }
 
-func printAttachment(w io.Writer, a api.Attachment) {
+func printAttachment(w io.Writer, a api.Attachment, kind string) {
 	view.Row(w, "Target", a.Target)
 	view.Row(w, "LUN", a.LUN)
-	view.Row(w, "Device", "/dev/disk/by-id/wwn-0x"+a.NAA)
+	if kind == "" || kind == "linux" { // the steps of the other kinds say how to find the disk
+		view.Row(w, "Device", "/dev/disk/by-id/wwn-0x"+a.NAA)
+	}
 	view.Row(w, "Access", view.AccessOf(a))
 	for _, p := range a.Portals {
 		note := strings.Join(p.Transports, ", ")

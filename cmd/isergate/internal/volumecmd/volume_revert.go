@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -62,7 +63,10 @@ func withReleaseSteps(ctx context.Context, node *api.Client, refusal error, volu
 	if r.At != nil {
 		command = "isergate volume revert " + volume + " --at " + view.Exactly(*r.At)
 	}
-	if command += " --released"; r.IgnoreOffline {
+	if slices.ContainsFunc(steps, func(s api.HostStep) bool { return s.Unverifiable }) {
+		command += " --released"
+	}
+	if r.IgnoreOffline {
 		command += " --ignore-offline"
 	}
 	steps = append(steps, api.HostStep{Text: "Then revert this disk alone.", Commands: command})

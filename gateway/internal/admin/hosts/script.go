@@ -39,6 +39,10 @@ func (a *Service) ConnectHost(ctx context.Context, host string, r api.ConnectHos
 	}
 	kind := cmp.Or(strings.ToLower(r.Kind), named.Kind, connect.Multipath)
 	transport, err := requestedTransport(kind, r.Transport)
+	if kind != iserScriptKind {
+		_, unknown := rules.CheckKind(kind)
+		err = cmp.Or(unknown, err)
+	}
 	if err != nil {
 		return api.HostScript{}, err
 	}
@@ -104,7 +108,7 @@ func requestedTransport(kind, given string) (string, error) {
 	case kind == iserScriptKind:
 		return config.TransportISER, nil
 	case !getsScript(kind) && kind != esxiKind && transport == config.TransportISER:
-		return "", rules.Invalid("there are no iSER commands for %.40q: leave out --for, or use --transport tcp", kind)
+		return "", rules.Invalid("there are no iSER commands for %.40q: use --transport tcp, or the kind multipath or libvirt-multipath", kind)
 	}
 	return transport, nil
 }

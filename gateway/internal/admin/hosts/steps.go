@@ -67,11 +67,15 @@ func (a *Service) HostSteps(ctx context.Context, disk, change, host string) ([]a
 			continue
 		}
 		c := changeOf(state.Host(d.HostName), change, d)
-		others := disks[:i]
-		if change != api.ChangeResize {
-			others = slices.Concat(others, disks[i+1:])
+		writes := func(o api.Attachment) bool { return !o.ReadOnly }
+		switch before, after := disks[:i], disks[i+1:]; change {
+		case api.ChangeResize:
+			c.Shared = slices.ContainsFunc(before, writes)
+		case api.ChangeRevert:
+			c.Shared = slices.ContainsFunc(after, func(o api.Attachment) bool { return writes(o) && kindOf(state.Host(o.HostName)) == c.Kind })
+		default:
+			c.Shared = slices.ContainsFunc(before, writes) || slices.ContainsFunc(after, writes)
 		}
-		c.Shared = slices.ContainsFunc(others, func(o api.Attachment) bool { return !o.ReadOnly })
 		c.XML, _ = a.diskXML(ctx, &state, c.Kind, d, firstDevice) // the step's command reports why there is none
 		steps = append(steps, connect.Steps(c)...)
 	}
@@ -82,8 +86,10 @@ func (a *Service) HostSteps(ctx context.Context, disk, change, host string) ([]a
 }
 
 func changeOf(h *catalog.Host, change string, d api.Attachment) connect.Change {
-	return connect.Change{Name: change, Disk: d, Kind: cmp.Or(h.Kind, h.ConnectedAs, connect.Multipath), Implied: h.ConnectedAs == ""}
+	return connect.Change{Name: change, Disk: d, Kind: kindOf(h), Implied: h.ConnectedAs == ""}
 }
+
+func kindOf(h *catalog.Host) string { return cmp.Or(h.Kind, h.ConnectedAs, connect.Multipath) }
 
 // findDisk returns the LUN of a target that presents a volume or one of its snapshots, or nil.
 func findDisk(s *catalog.State, t *catalog.Target, v *catalog.Volume, disk string) *catalog.LUN {
@@ -136,6 +142,9 @@ func (a *Service) guestDisk(ctx context.Context, s *catalog.State, host catalog.
 			continue
 		}
 		d := describeAttachment(s, api.Scope{}, t, *lun)
+		if connect.GuestsLogIn(out.Kind) && floatingAddress(a.opt.Frontend.Portals()) == "" {
+			out.Warning = `this guest has no failover, and stops while this node is down: see "Without multipath" in the manual's hosts/initiators.md`
+		}
 		if out.Kind == connect.QEMU {
 			out.Text, err = a.qemuOptions(ctx, s, t, d)
 		} else {

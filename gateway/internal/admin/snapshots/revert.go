@@ -30,6 +30,9 @@ func (a *Service) RevertVolume(ctx context.Context, name string, r api.RevertVol
 				return api.Reverted{}, err
 			}
 		}
+		if err := a.awaitGuests(ctx, v); err != nil {
+			return api.Reverted{}, err
+		}
 		// The revert checks again. This check spares a running host the pause.
 		loggedIn, err := a.checkIdle(ctx, v, r)
 		if err = cmp.Or(rules.Allow(v.Entry(), rules.RevertContent), err); err == nil && loggedIn {

@@ -11,6 +11,7 @@ import (
 	"github.com/isergate/isergate/gateway/api"
 	"github.com/isergate/isergate/gateway/catalog"
 	"github.com/isergate/isergate/gateway/internal/attach"
+	"github.com/isergate/isergate/gateway/internal/connect"
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
@@ -18,8 +19,41 @@ import (
 
 // This file keeps a revert from the hosts that use the volume, and their old caches from its new content.
 
-// quietFor is how long a released volume must go without a write. It is twice the interval at which ext4 commits.
-const quietFor = 10 * time.Second
+const (
+	// quietFor is how long a released volume must go without a write. It is twice the interval at which ext4 commits.
+	quietFor = 10 * time.Second
+	// guestsReturnIn bounds the time that QEMU needs to notice a restarted node. It tries at least every 30 s.
+	guestsReturnIn = 45 * time.Second
+)
+
+// awaitGuests gives the QEMU guests of a volume the time to log in again at a node that has restarted.
+// Until then, a running guest looks like a stopped one.
+func (a *Service) awaitGuests(ctx context.Context, v *volume.Volume) error {
+	state := a.opt.Catalog.State()
+	hasGuests := slices.ContainsFunc(state.MappedAt(v.ID), func(m catalog.Mapping) bool {
+		h := rules.NamedHost(&state, state.Target(m.Target).Host)
+		return h != nil && connect.GuestsLogIn(cmp.Or(h.Kind, h.ConnectedAs))
+	})
+	if !hasGuests {
+		return nil
+	}
+	own, err := a.opt.Fleet.Local.Status(ctx)
+	if err != nil {
+		return err
+	}
+	var wait time.Duration
+	for _, x := range fleet.EachNode(ctx, a.opt.Fleet, own, fleet.Node.Status) { // checkIdle reports those that do not answer
+		if !x.Node.Witness && x.Value.Started.After(v.Entry().Created) {
+			wait = max(wait, guestsReturnIn-max(0, time.Since(x.Value.Started)))
+		}
+	}
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(wait):
+		return nil
+	}
+}
 
 // shutOutHosts checks that no host uses the volume, and makes all nodes refuse the devices that hosts
 // may still have. It precedes the change of the content, so no crash can leave that unprotected.
@@ -129,7 +163,7 @@ func unknownAt[T any](x fleet.Answer[T], volume string, ignoreOffline bool) erro
 	case x.Node.Alive:
 		return api.Errorf(api.CodeUnavailable, "cannot tell whether a host uses volume %s through node %s: %v: retry", volume, node, x.Err)
 	case !ignoreOffline:
-		return rules.Conflict("cannot tell whether a host uses volume %s, because node %s is offline: check that no host has the disk mounted, and repeat with --ignore-offline",
+		return rules.Conflict("cannot tell whether a host uses volume %s, because node %s is offline: check that no host has the disk mounted and that its guest is off, and repeat with --ignore-offline",
 			volume, node).Because(api.ReasonNodeOffline)
 	}
 	return nil

@@ -123,3 +123,30 @@ func TestStoppedQEMUGuestIsRevertedBesideItsNeighbour(t *testing.T) {
 		startGuest(site, a).MustHoldAt(site.Nodes[0], 'a')
 	})
 }
+
+func TestRevertWaitsForGuestsOfARestartedNode(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		RunWorld(t, 1, func(w *SimWorld) {
+			t, ctx := w.T, w.T.Context()
+			site := siteWithTwoVolumes(w, SiteOptions{Nodes: nodes})
+			c, portal := site.Nodes[0].Client, site.Nodes[nodes-1]
+			NoError(t, ErrorOf(c.AddHost(ctx, "kvm", api.AddHost{Initiator: SimPrefix + "kvm", Kind: "libvirt"})))
+			guest := startGuest(site, attachWith(t, c, "v", "kvm", ""))
+			NoError(t, ErrorOf(c.CreateSnapshot(ctx, "v", api.CreateSnapshot{Name: "s"})))
+			guest.MustFill('b')
+			time.Sleep(time.Minute)
+			portal.Crash()
+			NoError(t, portal.Start())
+			var returning sync.WaitGroup
+			defer returning.Wait()
+			returning.Go(func() {
+				time.Sleep(30 * time.Second)
+				if err := guest.Session.Reconnect(portal); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(15 * time.Second)
+			MustFailBecause(t, ErrorOf(site.Nodes[0].Client.RevertVolume(ctx, "v", api.RevertVolume{Snapshot: "s"})), api.ReasonVolumeInUse, "shut its guest down")
+		})
+	}
+}
