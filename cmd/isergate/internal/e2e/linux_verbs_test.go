@@ -66,7 +66,7 @@ func TestLinuxVerbs(t *testing.T) {
 			"logins", "logins", // 100 each, to stay within the time limit of a script
 			"chap", "bench", "ipv6",
 			"second_device", "second_device", "second_device", // the outcome can depend on heap addresses
-			"memlock", "stop",
+			"memlock", "software_portal", "stop",
 		}
 	}
 	manual, err := os.ReadFile(repoRoot + "/docs/hosts/rdma.md")

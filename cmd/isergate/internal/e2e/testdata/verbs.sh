@@ -90,6 +90,7 @@ step_start() {
 	enter iser $portal
 	isergate session list | grep "verbs/$device/$link"
 	link_up 1
+	[ "$kind" != rxe ] || isergate status --output json | tr -d ' \n' | grep -o '"mtu":1500,"roce_versions":\[2\]'
 }
 
 # step_sizes [COMMANDS]
@@ -276,6 +277,14 @@ step_memlock() {
 	setsid "${limited[@]}" --memlock=$((needed << 10)) isergate serve --config $dir/config </dev/null >>$dir/log 2>&1 &
 	echo $! >$dir/pid
 	until_true 200 link_up 1
+}
+
+# The exercise reaches a portal in software through this machine's iWARP device.
+step_software_portal() {
+	[ "$kind" = siw ] || return 0
+	stop
+	start --portal $portal,provider=iwarp
+	isergate doctor --exercise --duration 1s --max-written 16MiB | grep -E '^I/O .* iser/verbs +ok '
 }
 
 step_stop() {
