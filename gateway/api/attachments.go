@@ -69,8 +69,8 @@ type Path struct {
 	// adapter for one of them. Nil means unknown.
 	Fabrics []string `json:"fabrics,omitzero"`
 	// MTU and RoCEVersions are those of the portal's RoCE port, if it is known. A host must match both.
-	MTU          int   `json:"mtu,omitempty"`
-	RoCEVersions []int `json:"roce_versions,omitempty"`
+	MTU          int    `json:"mtu,omitempty"`
+	RoCEVersions string `json:"roce_versions,omitempty"` // "v1", "v2" or "v1 v2"
 }
 
 // Credentials are what a host logs in with.

@@ -15,8 +15,8 @@ type RDMALink struct {
 	Active  bool   `json:"active"`          // the link is up
 	Error   string `json:"error,omitempty"` // why the adapter does not serve the address
 	// On RoCE, MTU is that of the address's interface, and RoCEVersions are those that the port accepts.
-	MTU          int   `json:"mtu,omitempty"`
-	RoCEVersions []int `json:"roce_versions,omitempty"`
+	MTU          int    `json:"mtu,omitempty"`
+	RoCEVersions string `json:"roce_versions,omitempty"` // "v1", "v2" or "v1 v2"
 }
 
 // String describes the link in one line.

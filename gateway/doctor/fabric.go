@@ -56,7 +56,8 @@ func judgeBonds(sys fabric.Sysfs, interfaces []string) (found []Finding) {
 
 // judgeRoCE compares the RoCE ports of all nodes. A host has one MTU and one version for all of them.
 func judgeRoCE(nodes []api.NodeOverview) (found []Finding) {
-	byMTU, byVersion := map[int][]string{}, map[int][]string{}
+	byMTU := map[int][]string{}
+	var onlyV1 []string
 	for _, n := range nodes {
 		if n.Status == nil {
 			continue
@@ -66,27 +67,26 @@ func judgeRoCE(nodes []api.NodeOverview) (found []Finding) {
 			if l.Error == "" && l.MTU > 0 {
 				byMTU[l.MTU] = append(byMTU[l.MTU], name)
 			}
-			if l.Error == "" && len(l.RoCEVersions) > 0 {
-				newest := slices.Max(l.RoCEVersions)
-				byVersion[newest] = append(byVersion[newest], name)
+			if l.Error == "" && l.RoCEVersions == "v1" {
+				onlyV1 = append(onlyV1, name)
 			}
 		}
 	}
 	if len(byMTU) > 1 {
-		found = append(found, Finding{"fabric", Warning, "the RoCE portals have unequal MTUs: " + listGroups("", byMTU),
+		found = append(found, Finding{"fabric", Warning, "the RoCE portals have unequal MTUs: " + listGroups(byMTU),
 			"give the nodes, the hosts and the switch ports of a network one MTU, or logins succeed and large transfers fail"})
 	}
-	if len(byVersion[1]) > 0 {
-		found = append(found, Finding{"fabric", Warning, "a portal has only RoCE v1, but hosts choose v2 if they can: " + listGroups("v", byVersion),
+	if onlyV1 != nil {
+		found = append(found, Finding{"fabric", Warning, "hosts choose RoCE v2 if they can, but these portals have only v1: " + strings.Join(onlyV1, ", "),
 			`replace that adapter, or write "IB/RoCE v1" to /sys/kernel/config/rdma_cm/DEVICE/ports/PORT/default_roce_mode on each host`})
 	}
 	return found
 }
 
-func listGroups(prefix string, groups map[int][]string) string {
+func listGroups(groups map[int][]string) string {
 	var parts []string
 	for _, value := range slices.Sorted(maps.Keys(groups)) {
-		parts = append(parts, fmt.Sprintf("%s%d at %s", prefix, value, strings.Join(groups[value], ", ")))
+		parts = append(parts, fmt.Sprintf("%d at %s", value, strings.Join(groups[value], ", ")))
 	}
 	return strings.Join(parts, "; ")
 }

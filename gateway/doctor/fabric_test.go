@@ -33,15 +33,15 @@ func TestInterfacesOfPortals(t *testing.T) {
 }
 
 func TestRoCEPortsAreCompared(t *testing.T) {
-	node := func(name string, mtu int, versions ...int) api.NodeOverview {
+	node := func(name string, mtu int, versions string) api.NodeOverview {
 		link := api.RDMALink{Address: "p", MTU: mtu, RoCEVersions: versions}
 		return api.NodeOverview{ClusterNode: api.ClusterNode{Name: name}, Status: &api.Status{RDMA: []api.RDMALink{link}}}
 	}
-	alike := []api.NodeOverview{node("gw1", 9000, 1, 2), node("gw2", 9000, 2), node("older", 0), {}}
+	alike := []api.NodeOverview{node("gw1", 9000, "v1 v2"), node("gw2", 9000, "v2"), node("older", 0, ""), {}}
 	if found := judgeRoCE(alike); found != nil {
 		t.Errorf("equal ports have the findings %v, want none", found)
 	}
-	found := judgeRoCE(append(alike, node("gw3", 1500, 1)))
+	found := judgeRoCE(append(alike, node("gw3", 1500, "v1")))
 	expect(t, Warning, "1500 at gw3 p; 9000 at gw1 p, gw2 p", found...)
-	expect(t, Warning, "v1 at gw3 p; v2 at gw1 p, gw2 p", found...)
+	expect(t, Warning, "have only v1: gw3 p", found...)
 }

@@ -122,15 +122,17 @@ func (s Sysfs) MTU(name string) int {
 	return int(mtu)
 }
 
-// RoCEVersions returns the versions that a RoCE port accepts, in ascending order.
-func (s Sysfs) RoCEVersions(p Port) (versions []int) {
+// RoCEVersions returns the versions that a RoCE port accepts: "v1", "v2" or "v1 v2".
+func (s Sysfs) RoCEVersions(p Port) string {
+	var versions []string
 	types := s.values(p.dir(), "gid_attrs/types")
-	for i, name := range []string{"IB/RoCE v1", "RoCE v2"} {
-		if slices.Contains(types, name) {
-			versions = append(versions, i+1)
-		}
+	if slices.Contains(types, "IB/RoCE v1") {
+		versions = append(versions, "v1")
 	}
-	return versions
+	if slices.Contains(types, "RoCE v2") {
+		versions = append(versions, "v2")
+	}
+	return strings.Join(versions, " ")
 }
 
 // values returns the distinct contents of a directory's files. Reading an unused GID fails.

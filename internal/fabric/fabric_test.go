@@ -61,8 +61,8 @@ func TestPortsOfAnInterface(t *testing.T) {
 
 func TestSettingsOfAPort(t *testing.T) {
 	s := machine()
-	got := fmt.Sprint(s.RoCEVersions(Port{"a", 1}), s.RoCEVersions(Port{"b", 1}), s.MTU("vmbr0"), s.MTU("gone"))
-	if want := "[1 2] [1] 9000 0"; got != want {
+	got := fmt.Sprintf("%q %q %d %d", s.RoCEVersions(Port{"a", 1}), s.RoCEVersions(Port{"b", 1}), s.MTU("vmbr0"), s.MTU("gone"))
+	if want := `"v1 v2" "v1" 9000 0`; got != want {
 		t.Errorf("the versions and MTUs are %s, want %s", got, want)
 	}
 }

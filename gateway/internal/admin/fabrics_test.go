@@ -43,13 +43,13 @@ func TestPathHasTheSettingsOfItsOwnPort(t *testing.T) {
 	l := listeners{
 		portals: []api.Portal{{Listen: "0.0.0.0:3260"}},
 		links: []api.RDMALink{
-			{Address: "192.0.2.1:3260", Link: "RoCE", MTU: 9000, RoCEVersions: []int{1, 2}},
-			{Address: "192.0.2.2:3260", Link: "RoCE", MTU: 1500, RoCEVersions: []int{1}},
+			{Address: "192.0.2.1:3260", Link: "RoCE", MTU: 9000, RoCEVersions: "v1 v2"},
+			{Address: "192.0.2.2:3260", Link: "RoCE", MTU: 1500, RoCEVersions: "v1"},
 		},
 	}
 	path := api.Path{Address: "192.0.2.1:3260"}
 	l.describe(&path)
-	if path.MTU != 9000 || len(path.RoCEVersions) != 2 {
+	if path.MTU != 9000 || path.RoCEVersions != "v1 v2" {
 		t.Errorf("the path is %+v, want the MTU 9000 and both versions", path)
 	}
 }

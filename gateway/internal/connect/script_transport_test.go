@@ -21,19 +21,19 @@ func TestScriptFindsFaultsOfTheFabric(t *testing.T) {
 	for name, c := range map[string]struct {
 		files    files
 		mtu      int
-		versions []int
+		versions string
 		broken   string
 		warning  string
 	}{
-		"sound":            {mtu: 9000, versions: []int{1, 2}},
+		"sound":            {mtu: 9000, versions: "v1 v2"},
 		"an older gateway": {},
 		"a bond":           {files: files{"sys/class/net/bond0/lower_eth2": ""}, warning: "bond0 spans the RDMA devices mlx5_0 mlx5_1"},
 		"unequal MTUs":     {mtu: 1500, warning: "bond0 has the MTU 9000, but [::1]:3260 has 1500"},
 		"a switch's MTU":   {mtu: 9000, broken: "ping -s", warning: "only small packets reach [::1]:3260"},
-		"a portal with v1": {versions: []int{1}, warning: "uses RoCE v2, but [::1]:3260 accepts only v1"},
-		"v1 on both":       {files: choseV1, versions: []int{1}},
-		"a host with v1":   {files: files{port + "gid_attrs/types/1": ""}, versions: []int{2}, warning: "uses RoCE v1"},
-		"iWARP":            {files: iwarp, mtu: 1500, versions: []int{1}},
+		"a portal with v1": {versions: "v1", warning: "uses RoCE v2, but [::1]:3260 accepts only v1"},
+		"v1 on both":       {files: choseV1, versions: "v1"},
+		"a host with v1":   {files: files{port + "gid_attrs/types/1": ""}, versions: "v2", warning: "uses RoCE v1"},
+		"iWARP":            {files: iwarp, mtu: 1500, versions: "v1"},
 	} {
 		s := testSetup("iqn.a", "secret")
 		s.Paths[0].Fabrics, s.Paths[0].MTU, s.Paths[0].RoCEVersions = []string{"RoCE", "iWARP"}, c.mtu, c.versions

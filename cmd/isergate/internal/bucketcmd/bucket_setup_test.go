@@ -35,11 +35,11 @@ func TestBucketSetupWarnsOfWhatAStoreLacks(t *testing.T) {
 	const r2, spaces = " s3://one?endpoint=https://a.r2.cloudflarestorage.com", " s3://one?endpoint=https://ams3.digitaloceanspaces.com"
 	s := clitest.OfflineShell(t)
 	for line, want := range map[string]string{
-		"policy" + r2:                                   "cannot be locked: use the layout plain",
-		"policy --layout plain" + r2:                    "does not accept IAM policies",
-		"lifecycle --layout versioned" + r2 + r2:        "cannot be versioned",
-		"lifecycle" + spaces:                            "use the layout versioned",
-		"lifecycle --layout versioned" + spaces:         "",
+		"policy" + r2:                                     "cannot be locked: use the layout plain",
+		"policy --layout plain" + r2:                      "does not accept IAM policies",
+		"lifecycle --layout versioned" + r2 + r2:          "cannot be versioned",
+		"lifecycle" + spaces:                              "use the layout versioned",
+		"lifecycle --layout versioned" + spaces:           "",
 		"policy s3://one?endpoint=https://s3.example.com": "",
 	} {
 		printed, said := s.Exits(0, "bucket "+line)

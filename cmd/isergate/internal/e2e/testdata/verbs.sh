@@ -90,7 +90,7 @@ step_start() {
 	enter iser $portal
 	isergate session list | grep "verbs/$device/$link"
 	link_up 1
-	[ "$kind" != rxe ] || isergate status --output json | tr -d ' \n' | grep -o '"mtu":1500,"roce_versions":\[2\]'
+	[ "$kind" != rxe ] || isergate status --output json | tr -d ' \n' | grep -o '"mtu":1500,"roce_versions":"v2"'
 }
 
 # step_sizes [COMMANDS]
