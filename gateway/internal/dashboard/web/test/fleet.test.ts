@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { readFileSync } from "node:fs";
 import test from "node:test";
 import { availability } from "../src/availability";
 import { groupJobs, oldest, sortJobs } from "../src/background";
@@ -21,6 +22,7 @@ import {
 } from "../src/fleet";
 import { bucketNames, hitPercent } from "../src/format";
 import { connection } from "../src/paths";
+import { choices as flagChoices } from "../src/refusals";
 import { hostOf, joinCommands } from "../src/shell";
 import type { Job, Load, Overview, Setting, Standby, VolumeSummary } from "../src/types";
 
@@ -318,4 +320,10 @@ test("a bucket's name has its options only if another bucket has the same path",
     "s3://a/x?endpoint=http://2",
     "s3://b/x",
   ]);
+});
+
+test("the gateway still words its refusals as the dashboard expects", () => {
+  const sources = ["admin/snapshots/revert_hosts.go", "admin/hosts/transport.go", "rules/hosts.go"];
+  const text = sources.map((file) => readFileSync(`../../${file}`, "utf8")).join("");
+  for (const [pattern] of flagChoices) assert(pattern.test(text), `no refusal matches ${pattern}`);
 });
