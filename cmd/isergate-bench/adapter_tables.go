@@ -41,9 +41,11 @@ func (l adapterLoad) title() string {
 	return fmt.Sprintf("%s, depth %d", l.name, l.depth)
 }
 
-// comparison returns the cells of a figure: the medians of isergate and of tgt, and the ratios to the other targets.
-func (x adapterRow) comparison(field func(Sample) float64) (cells []string) {
-	for _, target := range []string{ours, peerTgt, peerTgtAIO} {
+// comparison returns the cells of a figure: isergate's median and range, tgt's medians, and the ratios to the other targets.
+func (x adapterRow) comparison(field func(Sample) float64) []string {
+	own := x.of[ours].values(field)
+	cells := []string{number(median(own)) + extremes(own)}
+	for _, target := range []string{peerTgt, peerTgtAIO} {
 		cells = append(cells, number(median(x.of[target].values(field))))
 	}
 	for _, target := range []string{peerTgt, peerTgtAIO, release} {
@@ -52,7 +54,9 @@ func (x adapterRow) comparison(field func(Sample) float64) (cells []string) {
 	return cells
 }
 
-var comparisonHeadings = []string{"isergate", "tgt, threads", "tgt, `aio`", "vs. threads", "vs. `aio`", "vs. last release"}
+const tgtThreadsHeading, tgtAIOHeading = "tgt, threads", "tgt, `aio`"
+
+var comparisonHeadings = []string{ours, tgtThreadsHeading, tgtAIOHeading, "vs. threads", "vs. `aio`", "vs. last release"}
 
 func (r *Report) adapterCostTable() table {
 	t := table{append([]string{"Workload", "Cost"}, comparisonHeadings...)}

@@ -48,8 +48,8 @@ func TestAdapterTables(t *testing.T) {
 		}
 	}
 	for _, want := range []string{
-		"| 4 KiB hot read, depth 32 | CPU, µs | 3.00 | 12.0 | 2.00 | 0.25 | 1.50 | 0.50 |",
-		"| 4 KiB hot read, depth 32 | IOPS | 200 | 50.0 | 300 | 4.00 | 0.67 | 2.00 |",
+		"| 4 KiB hot read, depth 32 | CPU, µs | 3.00 | 12.0 | 2.00 | 0.25 | 1.50 |\n",
+		"| 4 KiB hot read, depth 32 | IOPS | 200 | 50.0 | 300 | 4.00 | 0.67 |\n",
 	} {
 		if !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q; the report is:\n%s", want, r.markdown())

@@ -48,8 +48,8 @@ func figures(ctx context.Context, dir string, o Options, stdout io.Writer) (fail
 		if err == nil {
 			err = replaceInFile(performancePage, r.publishedSections()...)
 		}
-		if err == nil && p.parts.Steady {
-			err = replaceInFile(readmePage, r.steadySummary())
+		if err == nil {
+			err = rewriteSummary()
 		}
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("part %s is unfinished, repeat the command to continue: %w", p.name, err))

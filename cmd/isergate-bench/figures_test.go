@@ -27,6 +27,9 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 		}
 	}
 	t.Chdir(root)
+	if err := replaceInFile(readmePage, marked("summary", nil)); err != nil {
+		t.Fatal(err)
+	}
 	o := small(t)
 	o.Parts, o.Targets, o.Cases = Parts{Steady: true, Aged: true, Fleet: true}, ours, "read-memory|read-disk"
 	aged, err := parseAged(agedOutput)
@@ -59,7 +62,7 @@ func TestFiguresContinueAfterAnInterruption(t *testing.T) {
 	if err := figures(t.Context(), "saved", o, io.Discard); err != nil || !slices.Equal(measured, []string{"memory", "disk", "memory"}) {
 		t.Fatalf("measured %v: %v", measured, err)
 	}
-	if want := "| 1 | 4 KiB read from memory | 32 |"; !strings.Contains(read(readmePage), want) {
+	if want := "| TCP, three nodes | 4 KiB random write, depth 32 |"; !strings.Contains(read(readmePage), want) {
 		t.Errorf("the README lacks %q", want)
 	}
 	if strings.Contains(read(performancePage), "| 7.77 |") {

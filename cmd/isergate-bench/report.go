@@ -231,7 +231,7 @@ func (s section) markdown() string {
 	return b.String()
 }
 
-// markdown returns the report for docs/reference/performance.md.
+// markdown returns all tables, with the comparisons and remarks that are not published.
 func (r *Report) markdown() string {
 	var b strings.Builder
 	for _, s := range r.sections() {

@@ -4,12 +4,13 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/isergate/isergate/gateway/units"
 )
 
-// table is a heading row followed by the rows of figures. It has at most eight columns; the JSON
-// report has the remaining figures.
+// table is a heading row followed by the rows of figures. A published one has at most eight
+// columns; the JSON report has the remaining figures.
 type table [][]string
 
 // section is a part of the report that goes between two marks in docs/reference/performance.md.
@@ -24,42 +25,80 @@ func marked(mark string, tables []table, about ...string) section {
 	return section{mark, "<!-- " + mark + " begin -->", "<!-- " + mark + " end -->", tables, about}
 }
 
-// sections returns the tables that have figures. The first carries the run's notes.
-func (r *Report) sections() (out []section) {
+// sections returns what a run prints. The first section carries the remarks on the run.
+func (r *Report) sections() []section {
+	out := r.tableSections()
+	if len(out) > 0 {
+		out[0].about = slices.Concat(out[0].about, r.Notes, r.fills(), r.doubts())
+	}
+	return out
+}
+
+// tableSections returns the tables that have figures.
+func (r *Report) tableSections() (out []section) {
 	add := func(mark string, t table, about ...string) {
 		if len(t) > 1 {
 			out = append(out, marked("bench "+mark, []table{t}, about...))
 		}
 	}
 	measured := "Measured " + r.Machine.provenance() + "."
-	add("cluster", r.clusterTable(), measured, r.conditions(owner, releaseOwner, "Ceph", r.Machine.Ceph))
+	add("cluster", r.clusterTable(), measured, r.conditions("Ceph", r.Machine.Ceph))
 	add("cluster costs", r.clusterCostTable())
 	add("transports", r.transportTable())
 	add("pauses", r.pauseTable())
 	add("failover", r.failoverTable())
-	add("steady", r.steadyTable(), measured, r.conditions(ours, release, "tgt", r.Machine.Tgt))
+	add("steady", r.steadyTable(), measured, r.conditions("tgt", r.Machine.Tgt))
 	add("variants", r.variantTable())
 	add("costs", r.costTable())
 	add("adapter", r.adapterCostTable(), measured, r.adapterConditions())
 	add("adapter rates", r.adapterRateTable())
 	add("aged", r.agedTable(), measured)
 	add("fleet", r.fleetTable(), measured)
-	if len(out) > 0 {
-		out[0].about = append(out[0].about, r.remarks()...)
+	return out
+}
+
+// lastRelease is in each heading and note that concerns the last release.
+const lastRelease = "last release"
+
+// publishedSections returns what goes into the manual. Variants, the last release and remarks on
+// single samples are only printed.
+func (r *Report) publishedSections() []section {
+	current := *r
+	current.Measurements = slices.DeleteFunc(slices.Clone(r.Measurements), func(s *Series) bool { return isReleased(s.Target) })
+	out := slices.DeleteFunc(current.tableSections(), func(s section) bool { return s.mark == "bench variants" || s.mark == "bench aged" })
+	for _, s := range out {
+		s.tables[0] = s.tables[0].withoutColumns(lastRelease)
+	}
+	for _, note := range r.Notes {
+		if len(out) > 0 && !strings.Contains(note, lastRelease) {
+			out[0].about = append(out[0].about, note)
+		}
 	}
 	return out
 }
 
-// publishedSections leaves out the tables that are only printed.
-func (r *Report) publishedSections() []section {
-	return slices.DeleteFunc(r.sections(), func(s section) bool { return s.mark == "bench variants" || s.mark == "bench aged" })
+// isReleased reports whether a target runs the last release.
+func isReleased(name string) bool {
+	return slices.ContainsFunc(setups, func(c setup) bool {
+		return c.released && slices.ContainsFunc(c.targets, func(t target) bool { return t.name == name })
+	})
 }
 
-// remarks say what a run lacks.
-func (r *Report) remarks() []string { return slices.Concat(r.Notes, r.doubts()) }
+// withoutColumns leaves out the columns whose heading contains a text.
+func (t table) withoutColumns(text string) table {
+	out := make(table, len(t))
+	for i, row := range t {
+		for column, cell := range row {
+			if !strings.Contains(t[0][column], text) {
+				out[i] = append(out[i], cell)
+			}
+		}
+	}
+	return out
+}
 
-// conditions states the sizes and programs behind a main table, and the fill that the nodes reported.
-func (r *Report) conditions(current, released, peer, peerVersion string) string {
+// conditions states the sizes and programs behind a main table.
+func (r *Report) conditions(peer, peerVersion string) string {
 	o := r.Options
 	text := fmt.Sprintf("Journal: %v. Data volume: %v. Rounds: %d. Each steady rate covers at least %v.", units.Size(o.Journal), units.Size(o.Size), o.Rounds, o.Time)
 	for _, program := range [][2]string{{"Client", r.Machine.Fio}, {peer, peerVersion}} {
@@ -67,16 +106,21 @@ func (r *Report) conditions(current, released, peer, peerVersion string) string 
 			text += fmt.Sprintf(" %s: %s.", program[0], program[1])
 		}
 	}
-	for _, v := range [][2]string{{current, "The"}, {released, "The last release's"}} {
+	return text
+}
+
+// fills says how full the nodes reported their read caches to be.
+func (r *Report) fills() (lines []string) {
+	for _, name := range []string{owner, releaseOwner, ours, release} {
 		var fills []float64
-		for _, s := range r.measured(v[0]) {
-			fills = append(fills, 100*s.Median.CacheFill)
+		for _, s := range r.measured(name) {
+			fills = append(fills, s.Median.CacheFill)
 		}
 		if fills != nil {
-			text += fmt.Sprintf("\n%s emptiest cache was %.0f%% to %.0f%% full before the rows for 90%%.", v[1], slices.Min(fills), slices.Max(fills))
+			lines = append(lines, fmt.Sprintf("The emptiest cache of `%s` was %s to %s full.", name, percent(slices.Min(fills)), percent(slices.Max(fills))))
 		}
 	}
-	return text
+	return lines
 }
 
 // measured yields the I/O workloads for which a target has all rounds.
@@ -136,7 +180,7 @@ func (r *Report) clusterTable() table {
 }
 
 func (r *Report) clusterCostTable() table {
-	t := table{{"Workload", "p99", "p99 vs. Ceph", "CPU, µs", "CPU vs. last release", "Disk traffic", "Of last release; Ceph", "Downloads"}}
+	t := table{{"Workload", "p99", "p99 vs. Ceph", "CPU, µs", "CPU vs. last release", "Disk traffic", "Of last release", "Of Ceph", "Downloads"}}
 	traffic := func(s *Series) string {
 		if s.Samples == nil {
 			return "-"
@@ -146,7 +190,7 @@ func (r *Report) clusterCostTable() table {
 	for _, x := range r.clusterRows() {
 		m := x.ours.Median
 		t = append(t, []string{x.title(), micro(m.P99), x.ours.against(x.peer, p99), number(m.CPUPerOp), x.ours.against(x.release, cpuPerOp),
-			traffic(x.ours), traffic(x.release) + "; " + traffic(x.peer), perByte(m.Downloaded)})
+			traffic(x.ours), traffic(x.release), traffic(x.peer), perByte(m.Downloaded)})
 	}
 	return t
 }
@@ -156,7 +200,7 @@ func (r *Report) transportTable() table {
 	t := table{{"Workload", "iSER", "TCP", "Rate vs. TCP", "Nodes' CPU vs. TCP", "Client's CPU vs. TCP", "Nodes' CPU, µs", "Rate vs. last release"}}
 	for _, x := range r.rows(ownerISER) {
 		s, tcp := x.ours, r.series(x.workload, ownerOwnClient)
-		t = append(t, []string{x.name, x.rate(s), x.rate(tcp), s.against(tcp, perSecond), s.against(tcp, cpuPerOp), s.against(tcp, clientCPUPerOp),
+		t = append(t, []string{x.name, x.rates(s), x.rates(tcp), s.against(tcp, perSecond), s.against(tcp, cpuPerOp), s.against(tcp, clientCPUPerOp),
 			number(s.Median.CPUPerOp), s.against(x.release, perSecond)})
 	}
 	return t

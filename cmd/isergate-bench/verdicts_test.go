@@ -60,7 +60,7 @@ func TestReportJudgesEachRound(t *testing.T) {
 	if t.Failed() {
 		t.Log(b.String())
 	}
-	if readme := r.steadySummary().markdown(); !strings.Contains(readme, "unsteady or disturbed") || strings.Contains(readme, "in round") {
-		t.Errorf("the README should link to the doubtful samples, and not list them:\n%s", readme)
+	if page := published(&r); strings.Contains(page, "in round") {
+		t.Errorf("the page should not name single samples:\n%s", page)
 	}
 }
