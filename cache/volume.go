@@ -589,6 +589,6 @@ func (v *Volume) contractReached() {
 	}
 	v.mu.Unlock()
 	if met {
-		v.event("info", "contract_met", fmt.Sprintf("the persistence contract is met again after %s", time.Since(since).Round(time.Millisecond)))
+		v.event("info", "contract_met", fmt.Sprintf("the durability is met again after %s", time.Since(since).Round(time.Millisecond)))
 	}
 }

@@ -84,7 +84,7 @@ Commands to paste, from another terminal:
   %[9]s bench iser://%[2]s/%[1]s/%[5]d --rw randread --depth 32 --time 5s
   %[9]s bench %[3]s --rw randread --depth 32 --time 5s
 
-  # the volume's persistence contract and upload progress
+  # the volume's durability and upload progress
   %[6]s volume show %[7]s
   %[6]s volume wait %[7]s --level object
 

@@ -38,7 +38,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Volumes do not meet their persistence policy in {{ $labels.job }}
+          summary: Volumes do not meet their durability in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergateVolumeNotServed
@@ -168,7 +168,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A token has lifted a guard against data loss in {{ $labels.job }}
+          summary: A token has deleted data or weakened its protection in {{ $labels.job }}
           runbook: /usr/share/doc/isergate/runbook.md#{{ $labels.code }}
 
       - alert: IsergatePurgeSuspended

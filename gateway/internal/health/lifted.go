@@ -168,7 +168,7 @@ func (e *evaluation) liftedGuards() {
 		return strings.Join(texts, "; ")
 	}
 	f.LastLoss = slices.MaxFunc(times, time.Time.Compare)
-	f.Summary = fmt.Sprintf("Tokens have lifted %s: %s.", units.Count(total, "guard"), list(texts[:min(len(texts), maxSummarized)]))
+	f.Summary = fmt.Sprintf("Tokens have made %s: %s.", units.Count(total, "risky change"), list(texts[:min(len(texts), maxSummarized)]))
 	if len(texts) > maxSummarized {
 		f.Detail = list(texts)
 	}

@@ -99,7 +99,7 @@ func (s *DelayedSite) WantLifted(words string) {
 	s.T.Helper()
 	time.Sleep(time.Second)
 	p, err := LiftedProblem(s.T.Context(), s.Socket)
-	if err != nil || words == "" && p.ID != "" || words != "" && !strings.Contains(p.Summary, "1 guard: "+words) {
+	if err != nil || words == "" && p.ID != "" || words != "" && !strings.Contains(p.Summary, "1 risky change: "+words) {
 		s.T.Fatalf("announced: %q (%v), want %q", p.Summary, err, words)
 	}
 	if p.ID != "" {

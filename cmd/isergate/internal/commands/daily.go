@@ -12,9 +12,9 @@ import (
 // dailyCommands lead the help, in the order in which a new site needs them. Their help and their
 // default output avoid the engine's terms.
 var dailyCommands = []string{
-	"init", "status", "problem list", "dashboard", "events", "cluster maintain",
-	"host add", "host connect", "volume create", "volume list", "volume show", "volume set", "volume resize", "volume attach",
-	"snapshot create", "snapshot list", "volume revert", "recovery check", "recovery drill", "recovery rebuild",
+	"demo", "init", "status", "problem list", "dashboard", "events", "cluster maintain",
+	"host add", "host connect", "volume create", "volume import", "volume list", "volume show", "volume set", "volume resize", "volume attach",
+	"snapshot create", "snapshot list", "volume clone", "volume revert",
 }
 
 // dailyHelp lists the daily commands with their summaries.

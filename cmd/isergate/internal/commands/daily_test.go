@@ -36,8 +36,8 @@ func TestDailyOutputAvoidsEngineTerms(t *testing.T) {
 			t.Errorf("%s says %q:\n%s", line, clitest.EngineTerms.FindString(out), out)
 		}
 	}
-	s.OK("volume show db --details", "Epoch", "Watermark object", "Watermark of offsite", "Contract met")
-	s.OK("volume list --details", "CONTRACT", "degrade")
+	s.OK("volume show db --details", "Epoch", "Watermark object", "Watermark of offsite", "Durability met")
+	s.OK("volume list --details", "DURABILITY", "degrade")
 	s.OK("status --details", "snapshot_created")
 }
 

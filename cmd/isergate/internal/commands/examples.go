@@ -9,6 +9,7 @@ import (
 // examples has the arguments of each command's examples, with the usual case first. They follow any
 // that the command defines itself. Every daily command needs one.
 var examples = map[string][]string{
+	"demo":             {"", "kill"},
 	"status":           {"", "--check --wait=2min", "--ready --wait=10min"},
 	"problem list":     {"", "--details"},
 	"problem silence":  {"all --for 2h --reason 'switch upgrade'", "all --undo"},
@@ -28,6 +29,7 @@ var examples = map[string][]string{
 	"volume attach":    {"db db1", "db@before-upgrade backup1"},
 	"volume delete":    {"db-test --purge-after 7d", "scratch --purge"},
 	"volume move":      {"db gw2", "db --undo"},
+	"volume clone":     {"db@before-upgrade db-test", "db old --at 13:05 --host db1"},
 	"volume revert":    {"db --at '10m ago'", "db@before-upgrade --released"},
 	"snapshot create":  {"db before-upgrade", "db,db-log month-end --wait"},
 	"snapshot list":    {"", "db"},

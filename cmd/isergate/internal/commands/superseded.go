@@ -28,7 +28,7 @@ var superseded = []struct {
 	{old: "operations", use: "status", note: "In JSON, see the field `site`."},
 	{old: "problem restore", use: "problem dismiss --undo", flagHelp: "show the notice again"},
 	{old: "problem unsilence", use: "problem silence --undo", flagHelp: "end the silence early"},
-	{old: "recovery status", use: "recovery check --last", flagHelp: "check nothing, and show when each volume was last proved restorable"},
+	{old: "recovery status", use: "recovery check --last", flagHelp: "check nothing, and show when each volume last passed a check"},
 	{old: "snapshot create --timeout", use: "snapshot create --wait"},
 	{old: "snapshot rollback", use: "volume revert"},
 	{old: "snapshot wait", use: "volume wait --level", note: "The level `object` includes the volume's snapshots."},

@@ -192,7 +192,7 @@ func TestReplacementsDoTheJob(t *testing.T) {
 			t.Errorf("%s printed\n%sand %s\n%s", old, want, use, got)
 		}
 	}
-	s.OK("recovery check --last", "LAST PROVED", "0 of 0")
+	s.OK("recovery check --last", "LAST PASSED", "0 of 0")
 	s.OK("host show db1", "Disk a", "shared, LUN 0")
 
 	if v := clitest.Decoded[api.Volume](t, s.OK("volume set a --label trial- -o json")); len(v.Labels) != 1 || v.Labels["tier"] != "gold" {

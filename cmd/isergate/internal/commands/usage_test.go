@@ -26,6 +26,8 @@ func TestUsageErrors(t *testing.T) {
 		"drain node1":                             "isergate cluster drain",
 		"events --since yesterday":                "invalid --since",
 		"volume list --nonsense":                  "unknown flag",
+		"volume restore db@good":                  `use "isergate volume revert"`,
+		"snapshot restore db@good":                `run "isergate volume revert VOLUME@SNAPSHOT"`,
 		"volum":                                   "did you mean volume?",
 		"lun unmap iqn.2026-11.com.example 70000": "invalid LUN",
 	} {

@@ -37,9 +37,9 @@ func corruptMirror(s scene) (*gatewayProcess, func()) {
 		s.Fatal(err)
 	}
 
-	g.fails(exitFailed, "not proved for volume db", "recovery", "check")
+	g.fails(exitFailed, "did not pass for volume db", "recovery", "check")
 	wantWords(s.T, g.run("recovery", "status"), "failed", "corrupt")
-	wantWords(s.T, g.run("volume", "show", "db"), "Restore proved", "failed")
+	wantWords(s.T, g.run("volume", "show", "db"), "Restore tested", "failed")
 	return g, func() {
 		g.run("mirror", "wait", "second", "--verify")
 		g.run("recovery", "check", "db")

@@ -263,7 +263,7 @@ func TestUnmet(t *testing.T) {
 		}
 		// The interval is marked: from contract_unmet to contract_met, which says how long it was.
 		events := strings.Join(g.eventsOf(r.name), "\n")
-		if strings.Contains(events, "contract_met: the persistence contract is met again after ") != r.unmet {
+		if strings.Contains(events, "contract_met: the durability is met again after ") != r.unmet {
 			t.Errorf("%s: events after the outage:\n%s", r.name, events)
 		}
 	}

@@ -35,7 +35,7 @@ VPD page C0h, integers big-endian, times in milliseconds since 1970-01-01 UTC, 0
      0-3  00h, C0h, length 92    4  version, 1
        5  acknowledge level      6  flush level: 1 memory, 2 local, 3 quorum, 4 object
        7  on-unmet: 0 block, 1 error, 2 degrade
-       8  flags: bit 0, the contract is met; bit 1, WCE
+       8  flags: bit 0, the durability is met; bit 1, WCE
    16-23  epoch
    24-31  generation
    32-95  acked, local, quorum, object: LSN 8 bytes, time 8 bytes
@@ -76,7 +76,7 @@ func printPage(w io.Writer, p gateway.PersistencePage) {
 	}
 	view.Row(w, "Policy", fmt.Sprintf("ack=%s flush=%s on-unmet=%s", p.Policy.Ack, p.Policy.Flush, p.Policy.OnUnmet))
 	view.Row(w, "Write cache", cache)
-	view.Row(w, "Contract met", view.Yes(p.ContractMet))
+	view.Row(w, "Durability met", view.Yes(p.ContractMet))
 	view.Row(w, "Epoch, generation", fmt.Sprintf("%d, %d", p.Epoch, p.Generation))
 	view.PrintWatermarks(w, p.Watermarks)
 }

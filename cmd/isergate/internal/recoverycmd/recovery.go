@@ -51,10 +51,10 @@ This is the routine check of a running site. To test the keys that you keep else
 		}),
 	}
 	status := &cobra.Command{
-		Use: "status", Short: "Show when each volume was last proved restorable", Args: cobra.NoArgs,
+		Use: "status", Short: "Show when each volume last passed a check", Args: cobra.NoArgs,
 		RunE: cli.Shows(c, (*api.Client).Recovery, printRecoveryChecks),
 	}
-	return cli.Group("recovery", "Prove that volumes can be restored, and rebuild a lost site", check, status, recoveryDrillCommand(c), recoveryRebuildCommand(c))
+	return cli.Group("recovery", "Test that volumes can be restored, and rebuild a lost site", check, status, recoveryDrillCommand(c), recoveryRebuildCommand(c))
 }
 
 func volumesToCheck(ctx context.Context, node *api.Client, names []string) (all []api.VolumeRecovery, err error) {
@@ -81,11 +81,11 @@ func unproved(all []api.VolumeRecovery) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("recovery is not proved for %s: remove the causes shown, and check again", units.Names("volume", names))
+	return fmt.Errorf("the recovery check did not pass for %s: remove the causes shown, and check again", units.Names("volume", names))
 }
 
 func printRecoveryChecks(w io.Writer, all []api.VolumeRecovery) {
-	view.Row(w, "VOLUME", "FROM", "RESULT", "LAST PROVED", "COMPARED", "REQUESTS", "DETAIL")
+	view.Row(w, "VOLUME", "FROM", "RESULT", "LAST PASSED", "COMPARED", "REQUESTS", "DETAIL")
 	for _, v := range all {
 		for _, c := range v.Checks {
 			view.Row(w, v.Name, c.Source(), c.Result, view.When(&c.Proved), fmt.Sprintf("%d of %d", c.Compared, c.Sampled), c.Requests, view.Dash(c.Detail))

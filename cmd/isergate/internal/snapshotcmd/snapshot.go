@@ -16,10 +16,17 @@ import (
 )
 
 func SnapshotCommand(c *cli.Env) *cobra.Command {
-	return cli.Group("snapshot", "Manage snapshots and their schedules",
+	group := cli.Group("snapshot", "Manage snapshots and their schedules",
 		snapshotCreateCommand(c), snapshotListCommand(c), snapshotWaitCommand(c), snapshotLabelCommand(c),
 		snapshotDeleteCommand(c), snapshotPruneCommand(c), snapshotDiffCommand(c), cmdshared.RollbackCommand(c),
 		scheduleCommand(c))
+	group.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) > 0 && (args[0] == "restore" || args[0] == "revert") {
+			return fmt.Errorf(`unknown command %q: to return a volume to a snapshot, run "isergate volume revert VOLUME@SNAPSHOT"`, args[0])
+		}
+		return cli.OnlyGroup(cmd, args)
+	}
+	return group
 }
 
 // splitVolumes reads a list of volumes with commas between them.

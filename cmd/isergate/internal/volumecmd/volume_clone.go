@@ -19,7 +19,7 @@ func volumeCloneCommand(c *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "clone VOLUME[@SNAPSHOT] NEW", Short: "Create a writable copy of a volume or snapshot, without copying data", Args: cobra.ExactArgs(2),
 		Long: `Create a writable volume from a snapshot, without copying data. The clone has its own NAA, and inherits
-the parent's policy, compression and encryption. Deleting the snapshot or the parent does not affect it.
+the parent's durability, compression and encryption. Deleting the snapshot or the parent does not affect it.
 
 Without a snapshot, the clone holds every write acknowledged before the command, and the volume may be
 in use. If that command is interrupted, repeat it: it keeps a clone that is already complete.

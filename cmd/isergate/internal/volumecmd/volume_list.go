@@ -98,7 +98,7 @@ func printDeletedVolumes(w io.Writer, volumes []api.Volume) {
 
 func printVolumes(w io.Writer, volumes []api.Volume, details bool) {
 	if details {
-		view.Row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "CONTRACT", "SURVIVES", "OWNER", "DIRTY", "MAPPED AT")
+		view.Row(w, "NAME", "SIZE", "ACK", "FLUSH", "ON-UNMET", "STATE", "DURABILITY", "SURVIVES", "OWNER", "DIRTY", "MAPPED AT")
 	} else {
 		view.Row(w, "NAME", "SIZE", "STATE", "DURABILITY", "SURVIVES", "OWNER", "DIRTY", "ATTACHED TO")
 	}

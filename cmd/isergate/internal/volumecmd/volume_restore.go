@@ -22,9 +22,10 @@ func volumeRestoreCommand(c *cli.Env) *cobra.Command {
 	var first []string
 	var parallel int
 	cmd := &cobra.Command{
-		Use: "restore --from URL {--volume UUID|NAME | --all}", Short: "Restore volumes from a bucket", Args: cobra.NoArgs,
-		Long: `Restore volumes from a bucket. The previous owner is fenced. A volume keeps its persistence policy
-and is not mapped. The report names the last write recovered.
+		Use: "restore --from URL {--volume UUID|NAME | --all}", Short: "Restore volumes from a bucket", Args: pointToRevert,
+		Long: `Restore volumes from a bucket. The previous owner is fenced. A volume keeps its durability
+and is not mapped. The report names the last write recovered. To return a volume to a snapshot or an
+earlier time, use "isergate volume revert" instead.
 
 If objects are missing, the restore names the first one and fails without fencing anyone, unless
 --allow-loss is given.
@@ -71,6 +72,15 @@ bucket and prefix. It scans the bucket, restores the volumes named by --first, a
 		cmd.MarkFlagsMutuallyExclusive("all", single)
 	}
 	return cmd
+}
+
+// pointToRevert refuses arguments. A user who gives one most likely wants an earlier state of a volume.
+func pointToRevert(_ *cobra.Command, args []string) error {
+	if len(args) == 0 {
+		return nil
+	}
+	return fmt.Errorf(`unexpected argument %q: this command takes volumes over from a bucket, with --from and --volume; `+
+		`to return a volume to a snapshot or an earlier time, use "isergate volume revert"`, args[0])
 }
 
 // restore restores one volume, with progress and warnings.
@@ -138,5 +148,5 @@ func printRestored(w io.Writer, r api.Restored) {
 	view.Row(w, "Objects read", r.Objects)
 	view.Row(w, "Gap", view.Dash(r.Gap))
 	view.Row(w, "Policy", policyOf(r.Volume))
-	view.Row(w, "Contract", r.Volume.Contract)
+	view.Row(w, "Guarantee", r.Volume.Contract)
 }

@@ -193,7 +193,7 @@ func printVolumeRecovery(w io.Writer, checks []api.RecoveryCheck) {
 		if text += " from " + c.Source(); c.Detail != "" {
 			text += "; " + c.Result + ": " + c.Detail
 		}
-		view.Row(w, "Restore proved", text)
+		view.Row(w, "Restore tested", text)
 	}
 }
 
@@ -302,7 +302,7 @@ func printVolumeDetails(w io.Writer, v api.Volume) {
 	if v.ContractMet && v.RecoveryPoint.MissedSince != nil {
 		met += " for ack and flush, but the recovery point is MISSED"
 	}
-	view.Row(w, "Contract met", met)
+	view.Row(w, "Durability met", met)
 	view.Row(w, "Epoch, generation", fmt.Sprintf("%d, %d", v.Epoch, v.Generation))
 	view.PrintWatermarks(w, v.Watermarks)
 	for _, m := range v.Mirrors {

@@ -18,7 +18,7 @@ func volumeWaitCommand(c *cli.Env) *cobra.Command {
 	var level string
 	var timeout time.Duration
 	cmd := &cobra.Command{
-		Use: "wait NAME --level LEVEL", Short: "Wait until all writes acknowledged so far reach a level (the persistence barrier)", Args: cobra.ExactArgs(1),
+		Use: "wait NAME --level LEVEL", Short: "Wait until all writes acknowledged so far reach a level", Args: cobra.ExactArgs(1),
 		RunE: c.Asks(func(ctx context.Context, node *api.Client, args []string) error {
 			if timeout <= 0 {
 				return api.Errorf(api.CodeInvalid, "--timeout %s: use a time above zero", timeout)

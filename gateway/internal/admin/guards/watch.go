@@ -70,7 +70,7 @@ func (w Watcher) predict(ctx context.Context, rule rule, args []string, body any
 		return nil, err
 	}
 	r := &request{node: w.Node, state: new(w.Node.Catalog.State()), args: args, body: body}
-	if r.state.RequireLevel7("announcing lifted guards") != nil {
+	if r.state.RequireLevel7("announcing risky changes by tokens") != nil {
 		return nil, nil
 	}
 	if rule.ofVolume {

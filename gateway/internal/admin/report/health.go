@@ -71,7 +71,7 @@ func (a *Service) actOn(ctx context.Context, id, action string) (volumes map[str
 	case i < 0:
 		return nil, nil, rules.NotFound(`there is no problem %.100q: see "isergate problem list --all"`, id).Because(api.ReasonProblemNotFound)
 	case o.Problems[i].Action != action:
-		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, hosts that are cut off, lifted guards and suspended purges are acknowledged and only notices about a choice are dismissed; any other problem closes with its cause", action, id)
+		return nil, nil, rules.Conflict("cannot %s problem %s: only lost writes, hosts that are cut off, risky changes by tokens and suspended purges are acknowledged and only notices about a choice are dismissed; any other problem closes with its cause", action, id)
 	}
 	volumes = map[string]string{}
 	for _, v := range o.Volumes {

@@ -39,7 +39,7 @@ var (
 	descBucketSlow  = desc("bucket_throttled", "1 while a bucket's store keeps throttling this node's requests.", "bucket")
 	descWatermark   = desc("volume_watermark_sequence", "LSN below which every write has reached a stage.", "volume", "stage")
 	descObjectAge   = desc("object_watermark_age_seconds", "Age of the oldest acknowledged write that is not in the bucket; 0 when all are.", "volume")
-	descMet         = desc("volume_contract_met", "1 while the persistence contract holds.", "volume")
+	descMet         = desc("volume_contract_met", "1 while the volume's durability is met.", "volume")
 	descDamaged     = desc("volume_bucket_damaged", "1 while an object that the volume needs is known to be missing or corrupt.", "volume")
 	descKeyMissing  = desc("volume_key_missing", "1 while this node lacks the master key of a volume.", "volume")
 	descState       = desc("volume_state", "1 for the state that a volume is in, 0 for the others.", "volume", "state")

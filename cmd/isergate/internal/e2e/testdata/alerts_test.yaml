@@ -45,7 +45,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: isergate, code: contract_unmet}
             exp_annotations:
-              summary: Volumes do not meet their persistence policy in isergate
+              summary: Volumes do not meet their durability in isergate
               runbook: /usr/share/doc/isergate/runbook.md#contract_unmet
       - {alertname: IsergateContractUnmet, eval_time: 40m, exp_alerts: []}
 
@@ -337,7 +337,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: isergate, code: guard_lifted}
             exp_annotations:
-              summary: A token has lifted a guard against data loss in isergate
+              summary: A token has deleted data or weakened its protection in isergate
               runbook: /usr/share/doc/isergate/runbook.md#guard_lifted
       - {alertname: IsergateGuardLifted, eval_time: 40m, exp_alerts: []}
 
