@@ -27,7 +27,6 @@ var historyPages = []string{
 
 // historyPassages are the exceptions on other pages.
 var historyPassages = map[string]*regexp.Regexp{
-	"reference/api.md":      regexp.MustCompile(`.*upgrade_incomplete.*`),
 	"reference/glossary.md": regexp.MustCompile(`\| Format level \|`),
 	// Figures name the versions that were measured.
 	"reference/performance.md": regexp.MustCompile(`\b0\.\d+\.\d+`),
@@ -47,14 +46,14 @@ func manualTexts(t *testing.T) map[string]string {
 	return texts
 }
 
-func TestCommitsAreOnTheCompatibilityPageOnly(t *testing.T) {
+func TestCommitsAreOnTheFormatsPageOnly(t *testing.T) {
 	for page, text := range manualTexts(t) {
-		if page == "compatibility.md" {
+		if page == "develop/formats.md" {
 			continue
 		}
 		for _, m := range hexWord.FindAllStringSubmatch(text, -1) {
 			if n := len(m[1]); (n == 7 || n == 12) && strings.ContainsAny(m[1], "0123456789") && strings.ContainsAny(m[1], "abcdef") {
-				t.Errorf("%s names the commit %s: move that to compatibility.md", page, m[1])
+				t.Errorf("%s names the commit %s: move that to develop/formats.md", page, m[1])
 			}
 		}
 	}

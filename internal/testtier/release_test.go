@@ -53,9 +53,9 @@ func TestReleasesMatchTheDocumentation(t *testing.T) {
 		variables[r.Variable] = true
 	}
 	want = append(want, "| "+next+" | Not released yet |")
-	rows := regexp.MustCompile(`(?m)^\| \d+\.\d+\.\d+ \|.*`).FindAllString(repoFile(t, "docs/compatibility.md"), -1)
+	rows := regexp.MustCompile(`(?m)^\| \d+\.\d+\.\d+ \|.*`).FindAllString(repoFile(t, "docs/develop/formats.md"), -1)
 	if !slices.EqualFunc(rows, want, strings.HasPrefix) {
-		t.Errorf("docs/compatibility.md lists\n%s\nbut releases.txt and VERSION give\n%s", strings.Join(rows, "\n"), strings.Join(want, "\n"))
+		t.Errorf("docs/develop/formats.md lists\n%s\nbut releases.txt and VERSION give\n%s", strings.Join(rows, "\n"), strings.Join(want, "\n"))
 	}
 }
 

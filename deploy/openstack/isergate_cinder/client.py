@@ -13,7 +13,7 @@ READ_SECONDS = 15  # for a GET; a node without quorum takes up to 4 s to answer
 
 
 class GatewayError(Exception):
-    """A failed request. docs/reference/api.md lists the codes and reasons."""
+    """A failed request. gateway/api/README.md lists the reasons."""
 
     def __init__(self, message: str, code: str = "invalid", reason: str = "") -> None:
         super().__init__(message)

@@ -8,7 +8,7 @@ import (
 	"github.com/isergate/isergate/internal/testtier"
 )
 
-// A host follows docs/reference/api.md, and is then detached without its cooperation.
+// A host follows gateway/api/README.md, and is then detached without its cooperation.
 func TestLinuxAttach(t *testing.T) {
 	testtier.Lab.Only(t)
 	t.Parallel()
