@@ -32,13 +32,13 @@ sessions stay as they are until you run the script of "isergate host connect" th
 		return c.Print(h, func(w io.Writer) {
 			name := view.Printable(view.HostOf(h.Name, h.Initiator))
 			if *kind != "" {
-				fmt.Fprintf(w, "The kind of host %s is %s.\n", name, cmp.Or(h.Kind, "not stated"))
+				fmt.Fprintf(w, "The kind of host %s is %s.\n", name, cmp.Or(h.Kind, "not set"))
 			}
 			if *transport == "" {
 				return
 			}
 			if h.Transport == "" {
-				fmt.Fprintf(w, "Host %s has no stated transport.\n", name)
+				fmt.Fprintf(w, "The transport of host %s is not set.\n", name)
 				return
 			}
 			fmt.Fprintf(w, "Host %s is meant to use %s.\n", name, api.TransportName(h.Transport))

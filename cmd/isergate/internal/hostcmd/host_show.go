@@ -39,8 +39,8 @@ func hostShowCommand(c *cli.Env) *cobra.Command {
 			view.Row(w, "Initiator", h.Initiator)
 			view.Row(w, "Volumes", view.List(h.Volumes))
 			view.Row(w, "Sessions", h.Sessions)
-			view.Row(w, "Transport", cmp.Or(h.Transport, "not stated"))
-			view.Row(w, "Kind", cmp.Or(h.Kind, "not stated"))
+			view.Row(w, "Transport", cmp.Or(h.Transport, "not set"))
+			view.Row(w, "Kind", cmp.Or(h.Kind, "not set"))
 			for _, p := range h.Paths {
 				view.Row(w, "Path through "+p.NodeName, describePath(p))
 			}

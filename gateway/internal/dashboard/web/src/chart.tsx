@@ -1,7 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
-import { clock, count, timestamp, words } from "./format";
+import { clock, count, eventTitle, timestamp } from "./format";
 import type { Event, Metric, Point, SlowPeriod } from "./types";
 import { Card } from "./ui";
 
@@ -180,7 +180,7 @@ export function Chart({ title, samples, current, series, format, max, binary, ..
   return (
     <Card title={title} actions={!crowded && legend}>
       <small class="pointed">
-        {time && [stamp(time - step), ...new Set(pointed.map((e) => words(e.type)))].join(" · ")}
+        {time && [stamp(time - step), ...new Set(pointed.map((e) => eventTitle(e.type)))].join(" · ")}
       </small>
       <div class="chart" ref={box} role="img" aria-label={`${title}, peak ${format(peak)}${marked}`} />
       {crowded && <div class="legends">{legend}</div>}

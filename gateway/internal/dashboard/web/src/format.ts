@@ -35,6 +35,14 @@ export const shortID = (id?: string) => id?.slice(0, 8) || "–";
 export const sentence = (text: string) => text.charAt(0).toUpperCase() + text.slice(1);
 export const readableURLs = (text: string) => text.replace(/%3A|%2F/g, decodeURIComponent);
 export const words = (name: string) => sentence(name.replaceAll("_", " "));
+/** The titles of event types whose codes do not read as plain words. */
+const eventTitles: Record<string, string> = {
+  budget_fills: "Writes will soon wait",
+  contract_degraded: "Durability lowered",
+  contract_met: "Durability met",
+  contract_unmet: "Durability not met",
+};
+export const eventTitle = (type: string) => eventTitles[type] ?? words(type);
 export const clock = (time: string | number) => new Date(time).toTimeString().slice(0, 8);
 
 /** Names each bucket without the options of its URL, unless only those tell two of the urls apart. */

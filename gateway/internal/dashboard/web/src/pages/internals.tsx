@@ -45,7 +45,7 @@ export const Internals = ({ volume: v, member }: { volume: Volume; member: boole
       <Pipeline volume={v} member={member} />
       <Facts
         of={{
-          Contract: v.contract,
+          Guarantee: v.contract,
           Policy: `ack ${v.policy.ack}, flush ${v.policy.flush}, ${v.policy.on_unmet} while unmet`,
           Epoch: number(v.epoch),
           "Replica LSNs": v.replicas?.map((r) => (

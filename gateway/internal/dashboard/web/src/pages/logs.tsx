@@ -1,7 +1,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { bursts, type Burst } from "../bursts";
-import { count, timestamp, words } from "../format";
+import { count, eventTitle, timestamp, words } from "../format";
 import { usePoll, type Live } from "../live";
 import type { Event, Gathered } from "../types";
 import {
@@ -33,7 +33,7 @@ export const EventTable = ({ events, size }: { events: (Event & Partial<Burst>)[
       Severity: (e) => <Badge tone={tones[e.severity]}>{words(e.severity)}</Badge>,
       Event: (e) => (
         <>
-          <b>{words(e.type)}</b>
+          <b>{eventTitle(e.type)}</b>
           {e.volumes && e.volumes.length > 1 ? (
             <>
               {` · ${count(e.volumes.length, "volume")}`}
@@ -82,7 +82,7 @@ function LogPage<T extends object>({
   const [query, setQuery] = useState("");
   const matches = (item: T) =>
     contains(
-      Object.values(item).flatMap((field) => [field, words(String(field))]),
+      Object.values(item).flatMap((field) => [field, eventTitle(String(field))]),
       query,
     );
   return (

@@ -27,7 +27,7 @@ const source = (c: RecoveryCheck) => (c.mirror ? `Mirror ${c.mirror}` : "Bucket"
 const columns = {
   From: source,
   Result: (c: RecoveryCheck) => <Status tone={tones[c.result] ?? "neutral"} title={words(c.result)} />,
-  "Last proved": (c: RecoveryCheck) => (c.proved ? timestamp(c.proved) : "Never"),
+  "Last passed": (c: RecoveryCheck) => (c.proved ? timestamp(c.proved) : "Never"),
   Detail: (c: RecoveryCheck) => (
     <div style={{ overflowWrap: "anywhere", maxWidth: "32em" }}>
       {c.detail
