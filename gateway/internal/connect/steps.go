@@ -110,7 +110,7 @@ findmnt $DISK /srv/%[2]s || mount $DISK`, device, c.Disk.Volume, api.MountOption
 	case api.ChangeRevert:
 		return []api.HostStep{c.script("Replace the disk's old devices on {host}."), c.onHost("Then mount it on {host}.", "mount "+device)}
 	case api.ChangeDetach:
-		return []api.HostStep{c.removeDevices()}
+		return []api.HostStep{c.say("On {host}, unmount the disk if it is still mounted, and remove its line from /etc/fstab."), c.removeDevices()}
 	}
 	return []api.HostStep{login, c.say("The disk then is " + device + ".")}
 }
