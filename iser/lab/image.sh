@@ -19,7 +19,7 @@ guest_packages=(
 # What of the kernel's modules is of use in a guest without hardware.
 module_folders=(
 	arch block crypto lib net
-	drivers/{block,char,infiniband,md,net/virtio_net.ko,net/net_failover.ko,scsi,target,virtio}
+	drivers/{block,char,infiniband,md,net/virtio_net.ko,net/net_failover.ko,net/tun.ko,scsi,target,virtio}
 	fs/{9p,btrfs,configfs,ext4,fat,fscache,fuse,jbd2,netfs,nls,overlayfs,xfs}
 	fs/{mbcache.ko,libcrc32c.ko}
 )
