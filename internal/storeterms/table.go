@@ -61,8 +61,9 @@ var providers = []*Terms{
 	},
 	{
 		Name: "Backblaze B2", domain: "backblazeb2.com",
-		layouts: allLayouts,
-		Prices:  Prices{0.00695, 0, 0, 0.01}, Free: Allowance{StorageGiB: 10}, FreeEgressRatio: 3,
+		keyAdvice: "create an application key for this bucket, because the master key does not work with S3",
+		layouts:   allLayouts,
+		Prices:    Prices{0.00695, 0, 0, 0.01}, Free: Allowance{StorageGiB: 10}, FreeEgressRatio: 3,
 		Basis:   "third-party figures of 2026-09",
 		Sources: []string{"https://github.com/robhunter/agentdeals/pull/1431", "https://backblaze.com/apidocs/s3-get-object-lock-configuration"},
 	},

@@ -130,6 +130,12 @@ func (a *Service) hostScript(ctx context.Context, s *catalog.State, kind string,
 		out.Warning = overTCP(setup.Host)
 		out.Text = "# Note: " + out.Warning + ".\n"
 	}
+	if setup.Transport == config.TransportISER && kind == esxiKind {
+		setup.Paths = a.opt.Paths(ctx)
+		if fabrics := setup.Fabrics(); fabrics != "" && !strings.Contains(fabrics, "RoCE") {
+			out.Warning = fmt.Sprintf("ESXi's iSER needs RoCE, but the nodes serve only %s: use --transport tcp", fabrics)
+		}
+	}
 	for _, login := range setup.Logins {
 		how, err := a.instructions(ctx, s, login.Target, kind, setup.Initiator, setup.Transport)
 		if err != nil {

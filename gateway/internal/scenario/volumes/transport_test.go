@@ -181,7 +181,7 @@ func TestTCPCommandsOfAnISERHost(t *testing.T) {
 		for _, r := range [][2]string{{"tcp", "3270 "}, {"iser", "3260 "}, {"", "3260 "}} {
 			esxi, err := c.ConnectHost(ctx, "db1", api.ConnectHost{Kind: "esxi", Transport: r[0]})
 			usesISER := strings.Contains(esxi.Text, "rdma iser add")
-			if err != nil || esxi.Warning != "" || strings.Count(esxi.Text, r[1]) < 3 || usesISER != (r[0] != "tcp") {
+			if err != nil || strings.Contains(esxi.Warning, "needs RoCE") != usesISER || strings.Count(esxi.Text, r[1]) < 3 || usesISER != (r[0] != "tcp") {
 				t.Errorf("ESXi with the transport %q: %+v, %v; want three portals at %s", r[0], esxi, err, r[1])
 			}
 		}
