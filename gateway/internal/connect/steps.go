@@ -157,7 +157,7 @@ func (c Change) libvirtSteps() []api.HostStep {
 	if kernel && c.Shared {
 		return []api.HostStep{login, c.say("The disk has the same device on each hypervisor, so its guest can migrate to {host}. Never run the guest twice.")}
 	}
-	attach := c.connect("Then give the disk to its guest."+otherName+" If the guest already has a vda, add --device vdb to the first command.",
+	attach := c.connect("Then give the disk to its guest."+otherName+" If the guest already has a vda, add --device vdb before the pipe.",
 		fmt.Sprintf(" --volume %s | ssh root@%s virsh attach-device %s /dev/stdin --persistent", diskName(c.Disk), c.Disk.HostName, guest))
 	attach.XML = c.XML
 	return []api.HostStep{login, attach}

@@ -4,7 +4,7 @@ import { Attach, attachNew } from "./attach";
 import { EncryptionField, encryptionOf } from "./encryption";
 import { awaitsUpgrade, parseLabels } from "./fleet";
 import { Action, Field, Lines, Select, SizeField, sizeOf, type Progress, type Values } from "./form";
-import { chosenHost, HostField } from "./hostfields";
+import { forChosenHost, HostField } from "./hostfields";
 import { DiscardImport } from "./images";
 import { DeleteVolume, Undelete } from "./jobs";
 import { usePoll } from "./live";
@@ -27,8 +27,7 @@ export function CreateVolume({ overview }: { overview: Overview }) {
       ...encryptionOf(value),
       ...policyChange(value, overview),
     };
-    const host = await chosenHost(value);
-    const made = await call("POST /v1/volumes", {}, request);
+    const [host, made] = await forChosenHost(value, () => call("POST /v1/volumes", {}, request));
     if (host) show(await attachNew(made, host, "create"));
     else location.hash = url`/volumes/${made.name}`;
   }

@@ -4,7 +4,8 @@ import { useState } from "preact/hooks";
 import { call, messageOf } from "./api";
 import { hostOfMapping } from "./fleet";
 import { Action, Dialog, mayChange, Select, type Progress, type Values } from "./form";
-import { chosenHost, HostField } from "./hostfields";
+import { bytes } from "./format";
+import { forChosenHost, HostField } from "./hostfields";
 import { ConnectScript, ScriptOfAnyKind, Steps, type Change } from "./steps";
 import type { Host, Mapping, Volume } from "./types";
 import { Notice, VolumeLink } from "./ui";
@@ -29,7 +30,8 @@ const StepsToUse = ({ volume: v, host, change }: { volume: Volume; host: string;
 const Attached = (props: { volume: Volume; host: string; change: Change }) => (
   <>
     <Notice tone="ok">
-      <VolumeLink name={props.volume.name} /> is attached to {props.host}.
+      <VolumeLink name={props.volume.name} /> is attached to {props.host}. It has{" "}
+      {bytes(props.volume.size_bytes)}.
     </Notice>
     <StepsToUse {...props} />
   </>
@@ -48,9 +50,8 @@ export const attachNew = (v: Volume, host: string, change: "create" | "clone"): 
 
 export function Attach({ volume: v }: { volume: Volume }) {
   async function submit(value: Values, { show }: Progress) {
-    const host = await chosenHost(value);
     const readOnly = value("access") === "read";
-    await attach(v.uuid, host, readOnly);
+    const [host] = await forChosenHost(value, (chosen) => attach(v.uuid, chosen, readOnly));
     show(<Attached volume={v} host={host} change={firstUse(v, host, readOnly)} />);
   }
   const writers = v.mappings.filter((m) => !m.read_only).map(hostOfMapping);

@@ -5,7 +5,7 @@ import { attachNew } from "./attach";
 import { awaitsUpgrade } from "./fleet";
 import { Action, Field, mayChange, TimeField, timeOf, type Progress, type Values } from "./form";
 import { bytes, duration, timestamp } from "./format";
-import { chosenHost, HostField } from "./hostfields";
+import { forChosenHost, HostField } from "./hostfields";
 import { usePoll } from "./live";
 import { Revert } from "./revert";
 import { reach, timelinePollMs, Track } from "./timeline";
@@ -39,11 +39,9 @@ function Restore({ volume: v, at }: { volume: Volume; at: number }) {
   const time = <TimeField initial={at} />;
   const mayRevert = !awaitsUpgrade("revert", useContext(Site));
   async function clone(value: Values, { show }: Progress) {
-    const host = await chosenHost(value);
-    const made = await call(
-      "POST /v1/volumes/{name}/clone",
-      { name: v.name },
-      { name: value("name").trim(), at: chosen(value) },
+    const request = { name: value("name").trim(), at: chosen(value) };
+    const [host, made] = await forChosenHost(value, () =>
+      call("POST /v1/volumes/{name}/clone", { name: v.name }, request),
     );
     show(
       <>

@@ -41,6 +41,12 @@ export const InitiatorField = ({ suggestions }: { suggestions?: string[] }) => (
   />
 );
 
+/** The value of InitiatorField, into which users paste the file's whole line. */
+export const initiatorOf = (value: Values) =>
+  value("initiator")
+    .trim()
+    .replace(/^InitiatorName=/, "");
+
 /** A host's kind and transport, as far as the site's format level can store them. */
 export function KindAndTransport(props: {
   kind?: string;
@@ -126,10 +132,23 @@ export function HostField({ optional }: { optional?: boolean }) {
   );
 }
 
-/** Returns the host of a form's HostField, or "". It first stores a new host. */
-export async function chosenHost(value: Values): Promise<string> {
-  if (value("host") !== newHost) return value("host");
-  const [name, initiator] = [value("host_name").trim(), value("initiator").trim()];
-  if (name) await addHost(value, name, initiator);
-  return name || initiator;
+/**
+ * Does a form's work for the host of its HostField, or for "", and returns both. It first stores a new
+ * host, and removes that again if the work fails, so that the user can still correct its fields.
+ */
+export async function forChosenHost<T>(
+  value: Values,
+  work: (host: string) => Promise<T>,
+): Promise<[string, T]> {
+  const [name, initiator] = [value("host_name").trim(), initiatorOf(value)];
+  const host = value("host") === newHost ? name || initiator : value("host");
+  if (value("host") !== newHost || !name) return [host, await work(host)];
+  const existed = (await call("GET /v1/hosts", {})).some((h) => h.name === name);
+  await addHost(value, name, initiator);
+  try {
+    return [host, await work(host)];
+  } catch (error) {
+    if (!existed) await call("DELETE /v1/hosts/{host}", { host }).catch(() => undefined); // the first error matters
+    throw error;
+  }
 }

@@ -29,6 +29,12 @@ function Outcome({ done: { volume: v, as_of, undo, unchanged } }: { done: Revert
       <Notice tone="ok">
         {v.name} {unchanged ? "already has" : "now has"} its content of {timestamp(as_of)}.
       </Notice>
+      {v.mappings.length > 0 && (
+        <p>
+          A host that still has the disk mounted must unmount it, and a guest that still runs must be shut
+          down. Their old cache could corrupt the disk.
+        </p>
+      )}
       <Steps title="To use the disk again" volume={v.uuid} change="revert" />
       {undo && (
         <div class="notice info inline undo">
@@ -64,7 +70,8 @@ function Release({ volume: v }: { volume: Volume }) {
       {down.length > 0 && (
         <label class="check">
           <input type="checkbox" name="offline" required />
-          No host has it mounted through {down.map((n) => n.name).join(" or ")}, which is down
+          No host has it mounted through {down.map((n) => n.name).join(" or ")}, which is down, and its guest
+          is shut off, not just frozen
         </label>
       )}
     </>

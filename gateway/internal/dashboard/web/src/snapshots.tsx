@@ -6,7 +6,7 @@ import { attachNew } from "./attach";
 import { awaitsUpgrade } from "./fleet";
 import { Action, Field, mayChange, SizeField, sizeOf, type Progress, type Values } from "./form";
 import { bytes, count, number, timestamp } from "./format";
-import { chosenHost, HostField } from "./hostfields";
+import { forChosenHost, HostField } from "./hostfields";
 import { ExportImage } from "./images";
 import { usePoll } from "./live";
 import { Revert } from "./revert";
@@ -65,8 +65,9 @@ function SnapshotActions({ snapshot: s, volume: v }: { snapshot: Snapshot; volum
   const name = `${s.volume}@${s.name}`;
   async function clone(value: Values, { show }: Progress) {
     const request = { snapshot: s.uuid, name: value("name").trim(), size_bytes: sizeOf(value) };
-    const host = await chosenHost(value);
-    const made = await call("POST /v1/volumes/{name}/clone", { name: s.volume }, request);
+    const [host, made] = await forChosenHost(value, () =>
+      call("POST /v1/volumes/{name}/clone", { name: s.volume }, request),
+    );
     if (host) show(await attachNew(made, host, "clone"));
     else location.hash = url`/volumes/${made.name}`;
   }

@@ -47,7 +47,11 @@ async function describeNewDisk(volume: string, host: string, initiator: string) 
 async function firstDisk() {
   await page.goto(await ask("link"));
   await see("h2", "First steps");
-  await describeNewDisk("web", "kvm1", initiator);
+  await describeNewDisk("web", "kvm1", `${initiator}-typo`);
+  await fill({ Name: "no good" });
+  await start();
+  await see("dialog [role=alert]", /name/);
+  await fill({ Name: "web", "Initiator name": `InitiatorName=${initiator}` }); // the failure has left no host
   const options = await page.locator("dialog [name=kind] option").all();
   const kinds = await Promise.all(options.map((option) => option.getAttribute("value")));
   assert.equal(kinds.join(" "), await ask("kinds"));
@@ -158,4 +162,7 @@ async function beforeFinalizing() {
   await expectSteps("To use the disk again", "db", "revert");
 }
 
-await run([firstDisk, resize, revertWhileLoggedIn, cloneAndDetach, changeKind, beforeFinalizing]);
+await run(
+  [firstDisk, resize, revertWhileLoggedIn, cloneAndDetach, changeKind, beforeFinalizing],
+  /volumes: status of 400/,
+);

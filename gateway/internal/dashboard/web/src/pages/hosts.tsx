@@ -5,7 +5,7 @@ import { ConnectHost } from "../attach";
 import { awaitsUpgrade, iops, sorted, throughput, type SortKeys } from "../fleet";
 import { Action, Field, mayChange, type Values } from "../form";
 import { bytes, compact, number } from "../format";
-import { addHost, InitiatorField, KindAndTransport, kindNames } from "../hostfields";
+import { addHost, InitiatorField, initiatorOf, KindAndTransport, kindNames } from "../hostfields";
 import { usePoll } from "../live";
 import { Latency } from "../load";
 import { connection, transportNames, transportOf } from "../paths";
@@ -27,7 +27,7 @@ const AddHost = ({ overview: o }: { overview: Overview }) => (
   <Action
     label="Add host"
     kind="primary"
-    submit={(value) => addHost(value, value("name").trim(), value("initiator").trim())}
+    submit={(value) => addHost(value, value("name").trim(), initiatorOf(value))}
   >
     <Field label="Name" name="name" required placeholder="web1" />
     <InitiatorField suggestions={[...new Set(o.refused_logins.map((r) => r.initiator))]} />
@@ -45,7 +45,10 @@ function ChangeHost({ host: h }: { host: Host }) {
   return (
     <Action label="Change" title={`Change ${host}`} submit={submit}>
       <KindAndTransport optional kind={h.kind} transport={h.transport} nameless={!h.name} />
-      <p>The host's sessions stay as they are. To apply the change there, choose Connect afterwards.</p>
+      <p>
+        The host's sessions stay as they are. To apply the change there, choose Connect afterwards. Each kind
+        of hypervisor defines its guests' disks differently, so existing guests then need new definitions.
+      </p>
     </Action>
   );
 }
