@@ -16,6 +16,7 @@ import (
 	"github.com/isergate/isergate/cache/internal/home"
 	"github.com/isergate/isergate/cache/internal/work"
 	"github.com/isergate/isergate/cache/vfs"
+	"github.com/isergate/isergate/internal/fair"
 	"github.com/isergate/isergate/internal/jobs"
 	"github.com/isergate/isergate/objectstore/volumelog"
 )
@@ -71,7 +72,7 @@ type Checker struct {
 	destage *destage.Destager
 	node    *Node
 
-	mu      sync.Mutex             // orders changes of state and of the file
+	mu      fair.Mutex             // orders changes of state and of the file
 	unsaved bool                   // guarded by mu: the file is out of date
 	state   atomic.Pointer[Damage] // never nil; replaced, not modified
 
