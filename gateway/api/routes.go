@@ -121,7 +121,7 @@ func table() []endpoint {
 
 		route("GET /v1/hosts", "listHosts", RoleViewer, "List hosts and their volumes", plain(HostService.Hosts), current),
 		route("PUT /v1/hosts/{host}", "addHost", RoleOperator, "Give an initiator a name", namedBody(HostService.AddHost), current, propagate, requires("initiator")),
-		route("PATCH /v1/hosts/{host}", "changeHost", RoleOperator, "Set a host's transport or kind", namedBody(HostChanger.ChangeHost), current, propagate),
+		route("PATCH /v1/hosts/{host}", "changeHost", RoleOperator, "Set a host's transport or kind; an empty one stays as it is", namedBody(HostChanger.ChangeHost), current, propagate, requires("transport")),
 		route("DELETE /v1/hosts/{host}", "removeHost", RoleOperator, "Forget a host's name", doNamed(HostService.RemoveHost), repeatable, propagate),
 		route("POST /v1/hosts/{host}/connect", "connectHost", RoleOperator, "Get the script that connects a host to its disks, with its CHAP secret", namedBody(HostService.ConnectHost), current),
 		route("GET /v1/volumes/{name}/steps?change&host", "getHostSteps", RoleViewer, "Get what hosts must do after a create, clone, attach, resize, revert or detach, or to release a disk", bind(getHostSteps), current, strictQuery),

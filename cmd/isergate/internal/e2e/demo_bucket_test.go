@@ -54,10 +54,9 @@ func TestDemoOnTheUsersStore(t *testing.T) {
 	mentions(t, u.types(strings.Join(submatches(`(?m)^  (.*laptop.*)`, text), " && "), exitOK), "64 MiB")
 
 	u.types(binary+" volume wait db --level object", exitOK)
-	steps := submatches(`(?m)^  isergate (volume .*)`, u.types(binary+" volume revert db --at '0s ago'", exitFailed))
-	if len(steps) != 3 {
-		t.Fatalf("the steps of a revert: %q", steps)
-	}
+	revert := submatches(`(?m)^  isergate (volume .*)`, u.types(binary+" volume revert db --at '0s ago'", exitFailed))[0]
+	mentions(t, u.types(binary+" "+revert, exitFailed), "still being written", "detach it") // the demo's host cannot be stopped
+	steps := []string{"volume detach db db1", revert, "volume attach db db1"}
 	says := func(words string) {
 		t.Helper()
 		if !poll(2*time.Minute, func() bool { return strings.Contains(fileText(t, u.out), words) }) {

@@ -115,7 +115,7 @@ func checkQuiet(ctx context.Context, name string, engine *cache.Volume) error {
 		case <-time.After(quietFor / 100):
 		}
 		if engine.Status().Watermarks.Acked.LSN != last.LSN {
-			return rules.Conflict("volume %s is still being written: shut its guest down, or unmount it", name).Because(api.ReasonVolumeInUse)
+			return rules.Conflict("volume %s is still being written: shut its guest down, unmount it, or detach it from its hosts until after the revert", name).Because(api.ReasonVolumeInUse)
 		}
 	}
 }
