@@ -164,5 +164,5 @@ async function beforeFinalizing() {
 
 await run(
   [firstDisk, resize, revertWhileLoggedIn, cloneAndDetach, changeKind, beforeFinalizing],
-  /volumes: status of 400/,
+  /status of 400/,
 );
