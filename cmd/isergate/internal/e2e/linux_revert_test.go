@@ -83,7 +83,7 @@ recover`)
 	run(`connect; [ "$(md5sum <$disk)" = "$(cat /run/sum)" ]`)
 
 	// The operator calls an idle disk released, so it is never detached.
-	run(`mount $disk /mnt; sync`)
+	run(`mount -o noinit_itable $disk /mnt; sync`) // or ext4 writes inode tables in the background
 	g.run("volume", "revert", "db@s", "--released")
 	run(`echo cached >/mnt/state; write_back; iscsiadm -m session --rescan; still_in_use; recover`)
 }
