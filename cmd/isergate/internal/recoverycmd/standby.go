@@ -107,7 +107,7 @@ func printPromoted(w io.Writer, p api.Promoted) {
 	} else if p.Lossless {
 		loss = "They had been handed over, so nothing is lost."
 	} else if p.HandedOver {
-		loss = "They had been handed over, but are not proved complete: see the warnings."
+		loss = "They had been handed over, but could not be verified as complete: see the warnings."
 	}
 	fmt.Fprintf(w, "Took over %s and %s. %s\n", p.DescribeVolumes(), units.Count(p.Targets, "target"), loss)
 }

@@ -49,7 +49,7 @@ func TestUnprovedHandoverClaimsNothing(t *testing.T) {
 	printFollowed(&out, api.Standby{HandedOver: true, Volumes: []api.StandbyVolume{{State: "catching_up"}}}, briefRows)
 	printFollowed(&out, api.Standby{HandedOver: true, TotalVolumes: 1}, briefRows)
 	printPromoted(&out, api.Promoted{HandedOver: true, Targets: 1})
-	if text := out.String(); strings.Contains(text, "nothing") || !strings.Contains(text, "not proved complete") {
+	if text := out.String(); strings.Contains(text, "nothing") || !strings.Contains(text, "could not be verified as complete") {
 		t.Error(text)
 	}
 }

@@ -27,7 +27,8 @@ function loss(known: boolean, seconds: number) {
 function siteLoss(s: Standby) {
   const unknown = unknownLosses(s);
   if (unknown > 0) return `Unknown for ${count(unknown, "volume")}`;
-  if (s.handed_over) return "Nothing is known to be missing; the promotion reports whether that is proved";
+  if (s.handed_over)
+    return "Nothing is known to be missing; the promotion reports whether it could verify that";
   if (s.report_age_seconds === null) return "Unknown";
   const worst = loss(true, Math.max(0, ...s.volumes.map((v) => v.loss_seconds)));
   return `${worst} as of that report; later writes are lost unless they have reached the bucket`;

@@ -102,7 +102,7 @@ function Checks({ volumes }: { volumes: Checked[] }) {
       {volumes.length > 0 && (
         <p class="text">
           <b>
-            {number(proved)} of {count(volumes.length, "volume")} proved restorable
+            {number(proved)} of {count(volumes.length, "volume")} passed the check
           </b>{" "}
           from the bucket and every mirror.
           {rows.some((c) => c.result === "unchecked") &&
