@@ -104,6 +104,7 @@ async function discardImport() {
   await find("tr", /vm.*Import interrupted.*MiB uploaded/)
     .getByRole("link")
     .press("Enter");
+  await see(".heading button", "Discard import");
   await see("[data-code=import_interrupted]");
   assert.deepEqual(await page.locator(".heading button").allInnerTexts(), ["Discard import"]);
   await see("dd", "Standard");
