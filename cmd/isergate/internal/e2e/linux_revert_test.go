@@ -82,8 +82,9 @@ recover`)
 	revert()
 	run(`connect; [ "$(md5sum <$disk)" = "$(cat /run/sum)" ]`)
 
-	// The operator calls an idle disk released, so it is never detached.
-	run(`mount -o noinit_itable $disk /mnt; sync`) // or ext4 writes inode tables in the background
+	// The operator calls an idle disk released, so it is never detached. Without noinit_itable, ext4
+	// writes in the background. The file is cached, because multipath would queue a read of it.
+	run(`mount -o noinit_itable $disk /mnt; echo idle >/mnt/state; sync`)
 	g.run("volume", "revert", "db@s", "--released")
-	run(`echo cached >/mnt/state; write_back; iscsiadm -m session --rescan; still_in_use; recover`)
+	run(`echo cached >>/mnt/state; write_back; iscsiadm -m session --rescan; still_in_use; recover`)
 }
