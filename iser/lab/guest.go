@@ -145,11 +145,13 @@ func (g *Guest) start(o Options, from, packages string) error {
 	args := []string{
 		"-machine", "q35,usb=off,vmport=off,graphics=off",
 		"-cpu", "Nehalem,+rdrand", // AVX, "fast" string moves and five-level paging are slow to emulate
-		"-smp", fmt.Sprint(o.CPUs), "-m", fmt.Sprint(o.MemoryMiB),
+		// QEMU 7 omits memory barriers unless a second CPU is possible, and a virtio queue can then stall.
+		"-smp", fmt.Sprintf("%d,maxcpus=%d", o.CPUs, max(o.CPUs, 2)), "-m", fmt.Sprint(o.MemoryMiB),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
 		"-kernel", filepath.Join(from, "vmlinux"), "-initrd", filepath.Join(from, "initrd.img"),
 		// What costs time in emulation and tells nothing here is off.
-		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on" + clockParameters,
+		"-append", "console=ttyS0 loglevel=6 panic=-1 mitigations=off nokaslr norandmaps init_on_alloc=0 no_timer_check tsc=reliable cryptomgr.notests net.ifnames=0 random.trust_cpu=on" +
+			fmt.Sprintf(" possible_cpus=%d", o.CPUs) + clockParameters,
 		"-serial", "file:" + g.consoleFile(),
 		"-drive", "file=" + filepath.Join(from, "disk.img") + ",format=raw,if=virtio,snapshot=on,cache=unsafe",
 		"-netdev", user, "-device", "virtio-net-pci,netdev=net,romfile=",
