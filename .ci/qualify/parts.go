@@ -84,7 +84,7 @@ const siteMutants = "'^(sites|theft):'"
 
 // firstSiteSeed begins the 600 seeds of the whole-system simulation. Seeds that have run before
 // find little, so raise it by 100,000 for each release.
-const firstSiteSeed = 9_200_001
+const firstSiteSeed = 13_600_001
 
 // initLease gives the clusters of a test the lease that "isergate init" writes: config.RecommendedLease.
 const initLease = "ISERGATE_LEASE=2s"
