@@ -93,6 +93,15 @@ type pace struct {
 	perByte float64 // seconds of a large one, on average
 
 	last, beforeLast time.Duration // of the newest batches
+	lone             int           // how many of the newest batches in a row hold one entry
+}
+
+// begin counts a batch before it is written.
+func (p *pace) begin(entries int) {
+	p.lone = min(p.lone+1, loneBatches)
+	if entries > 1 {
+		p.lone = 0
+	}
 }
 
 func (p *pace) note(bytes int64, took time.Duration) {

@@ -55,7 +55,7 @@ func testStalledDisk(t *testing.T, fast time.Duration) {
 			if n := inlineWrites(t, j); n > 0 {
 				t.Errorf("%d writes could not use the thread", n)
 			}
-			checkReplay(t, j, 4)
+			checkReplay(t, j, loneBatches+2)
 		})
 	}
 }

@@ -118,10 +118,10 @@ func (d *divertingFS) divert(t *testing.T, device string) {
 	d.device.Store(&f)
 }
 
-// warmUp commits the two batches from which a journal judges its disk.
+// warmUp commits the batches from which a journal judges its disk and its writers.
 func warmUp(t *testing.T, j *Journal, r *recorder) {
 	t.Helper()
-	for key := range uint64(2) {
+	for key := range uint64(loneBatches) {
 		commitOne(t, j, r, newEntry(KindData, key, BlockSize))
 	}
 }
@@ -142,16 +142,42 @@ func TestOnlySmallBatchesOnAFastDiskSkipTheThread(t *testing.T) {
 			j, d := openDivertible(t, r, c.fast)
 			warmUp(t, j, r)
 			d.onThread.Store(0)
-			commitOne(t, j, r, newEntry(KindData, 2, c.bytes))
+			commitOne(t, j, r, newEntry(KindData, loneBatches, c.bytes))
 			if n := d.onThread.Load(); n != c.onThread {
 				t.Errorf("%d writes used the thread, want %d", n, c.onThread)
 			}
 			if n := inlineWrites(t, j); n != 0 {
 				t.Errorf("%d writes count as unable to use the thread, want 0", n)
 			}
-			checkReplay(t, j, 3)
+			checkReplay(t, j, loneBatches+1)
 		})
 	}
+}
+
+func TestConcurrentWritersUseTheThreadOfAFastDisk(t *testing.T) {
+	r := newRecorder(0)
+	j, d := openDivertible(t, r, alwaysFast)
+	warmUp(t, j, r)
+	d.onThread.Store(0)
+	j.mu.Lock()
+	j.patience.ticks = true // no timer starts, so a patient entry waits for the next one
+	j.mu.Unlock()
+	first := newEntry(KindData, loneBatches, BlockSize)
+	first.Patient = true
+	if err := put(j, r, first); err != nil {
+		t.Fatal(err)
+	}
+	commitOne(t, j, r, newEntry(KindData, loneBatches+1, BlockSize))
+	if n := d.onThread.Swap(0); n != 1 {
+		t.Errorf("a batch of two entries used the thread %d times, want 1", n)
+	}
+	for i := range uint64(2 * loneBatches) {
+		commitOne(t, j, r, newEntry(KindData, loneBatches+2+i, BlockSize))
+	}
+	if n := d.onThread.Load(); n != loneBatches-1 {
+		t.Errorf("%d lone writes used the thread after that batch, want %d", n, loneBatches-1)
+	}
+	checkReplay(t, j, 3*loneBatches+2)
 }
 
 func TestTwoSlowBatchesReturnToTheThread(t *testing.T) {
@@ -173,9 +199,9 @@ func TestFailedSyncOnAFastDiskIsFinal(t *testing.T) {
 	j, d := openDivertible(t, r, alwaysFast)
 	warmUp(t, j, r)
 	d.divert(t, "/dev/null")
-	commitOne(t, j, r, newEntry(KindData, 2, BlockSize))
-	if !errors.Is(j.Err(), syscall.EINVAL) || r.syncedLSN() != 2 {
-		t.Errorf("the journal has synced LSN %d with error %v, want LSN 2 and EINVAL", r.syncedLSN(), j.Err())
+	commitOne(t, j, r, newEntry(KindData, loneBatches, BlockSize))
+	if !errors.Is(j.Err(), syscall.EINVAL) || r.syncedLSN() != loneBatches {
+		t.Errorf("the journal has synced LSN %d with error %v, want LSN %d and EINVAL", r.syncedLSN(), j.Err(), loneBatches)
 	}
 }
 
