@@ -29,6 +29,8 @@ type hostLoad struct {
 
 	mu    sync.Mutex // guards wrong and the times in volumes
 	wrong string     // describes a wrong read, or an I/O error
+
+	longestChecked time.Duration // of the pauses that checkPauses has allowed during the fault
 }
 
 // loadedVolume pauses while no path completes a write, as for a host that changes paths at once.
@@ -219,6 +221,7 @@ func (l *hostLoad) checkPauses(b pauseBound) {
 		}
 	}
 	l.counts["check: the pause after "+b.after]++
+	l.longestChecked = max(l.longestChecked, slices.Max(pauses))
 	longest := "longest pause in ms after " + b.after
 	l.counts[longest] = max(l.counts[longest], int(slices.Max(pauses).Milliseconds()))
 	l.forgetPauses()

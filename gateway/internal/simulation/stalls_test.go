@@ -57,14 +57,15 @@ func (l *hostLoad) checkReported(c *modelCopy, id string) {
 	l.counts["check: a waiting host is reported"]++
 }
 
-// checkNoStallSince follows a fault. Only a slow drive, whose pause has no bound, may have stalled a volume.
+// checkNoStallSince follows a fault. A stall may be reported only if writes have paused that long,
+// which the bounds allow for a slow drive and for an outage of the bucket.
 func (l *hostLoad) checkNoStallSince(began time.Time) {
 	var stalled bool
 	l.locked(func() {
 		stalled = slices.ContainsFunc(l.volumes, func(v *loadedVolume) bool { return max(v.longest, time.Since(v.written)) >= timing.StallAfter })
 	})
-	if stalled {
-		l.counts["stalls by a slow drive"]++
+	if stalled || l.longestChecked >= timing.StallAfter {
+		l.counts["stalls by a slow drive or an outage"]++
 		return
 	}
 	var events api.Gathered[api.Event]
