@@ -243,9 +243,7 @@ func TestPrepareAndRelease(t *testing.T) {
 	if _, err := b.target.Prepare(context.Background(), p); !errors.Is(err, iscsi.ErrResources) {
 		t.Errorf("%v", err)
 	}
-	if u := b.target.Usage(); u.Connections != 0 {
-		t.Errorf("%+v", u)
-	}
+	await(t, "the closed connection is torn down", func() bool { return b.target.Usage().Connections == 0 })
 }
 
 func TestOptions(t *testing.T) {
