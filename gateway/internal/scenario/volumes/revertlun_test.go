@@ -64,11 +64,16 @@ func namedHostDisk(site *WorldSite, name string) (v, other *SimDisk) {
 	return v, other
 }
 
+// siteWithTwoVolumes gives v to the first node, and other to the last. With both on one node, the
+// cluster would move one a minute later, and interrupt whatever the test does then.
 func siteWithTwoVolumes(w *SimWorld, o SiteOptions) *WorldSite {
 	o.Bucket = w.NewBucket("first")
 	site := w.NewSite("a", o)
 	for _, name := range []string{"v", "other"} {
 		NoError(w.T, ErrorOf(site.Client().CreateVolume(w.T.Context(), api.CreateVolume{Name: name, SizeBytes: 1 << 20})))
+	}
+	if n := len(site.Nodes); n > 1 {
+		NoError(w.T, site.Client().MoveVolume(w.T.Context(), "other", api.MoveVolume{Node: site.Nodes[n-1].Name}))
 	}
 	return site
 }
