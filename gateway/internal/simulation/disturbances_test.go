@@ -128,7 +128,9 @@ func (t simTurn) disturb(d disturbance) bool {
 	}
 	time.Sleep(time.Second + l.upTo(t.lease())) // any point between two renewals
 	l.forgetPauses()
-	l.longestChecked = 0
+	for _, v := range l.volumes {
+		v.allowed = 0
+	}
 	began := time.Now()
 	d.run(l)
 	if d.name != storeHangs {

@@ -29,8 +29,6 @@ type hostLoad struct {
 
 	mu    sync.Mutex // guards wrong and the times in volumes
 	wrong string     // describes a wrong read, or an I/O error
-
-	longestChecked time.Duration // of the pauses that checkPauses has allowed during the fault
 }
 
 // loadedVolume pauses while no path completes a write, as for a host that changes paths at once.
@@ -39,6 +37,7 @@ type loadedVolume struct {
 	lun     uint16
 	written time.Time
 	longest time.Duration
+	allowed time.Duration // the longest pause that checkPauses has accepted during the fault
 }
 
 // startLoad leaves out the volumes that refuse a new host, such as one that is attached exclusively.
@@ -219,9 +218,9 @@ func (l *hostLoad) checkPauses(b pauseBound) {
 		if pause > bound {
 			l.failf("after %s, %s has paused for %v, want at most %v", b.after, l.volumes[i], pause, bound)
 		}
+		l.volumes[i].allowed = max(l.volumes[i].allowed, pause)
 	}
 	l.counts["check: the pause after "+b.after]++
-	l.longestChecked = max(l.longestChecked, slices.Max(pauses))
 	longest := "longest pause in ms after " + b.after
 	l.counts[longest] = max(l.counts[longest], int(slices.Max(pauses).Milliseconds()))
 	l.forgetPauses()

@@ -57,26 +57,33 @@ func (l *hostLoad) checkReported(c *modelCopy, id string) {
 	l.counts["check: a waiting host is reported"]++
 }
 
-// checkNoStallSince follows a fault. A stall may be reported only if writes have paused that long,
-// which the bounds allow for a slow drive and for an outage of the bucket.
+// checkNoStallSince follows a fault. A stall may be reported only for a volume whose writes have paused
+// that long, which the bounds allow for a slow drive and for an outage of the bucket.
 func (l *hostLoad) checkNoStallSince(began time.Time) {
-	var stalled bool
+	var stalled []string
 	l.locked(func() {
-		stalled = slices.ContainsFunc(l.volumes, func(v *loadedVolume) bool { return max(v.longest, time.Since(v.written)) >= timing.StallAfter })
+		for _, v := range l.volumes {
+			if max(v.allowed, v.longest, time.Since(v.written)) >= timing.StallAfter {
+				stalled = append(stalled, v.listed.Name)
+			}
+		}
 	})
-	if stalled || l.longestChecked >= timing.StallAfter {
-		l.counts["stalls by a slow drive or an outage"]++
-		return
-	}
 	var events api.Gathered[api.Event]
 	l.mustSucceed("listClusterEvents", func() (err error) {
 		events, err = l.client(l.site).ClusterEvents(l.t.Context(), "")
 		return err
 	})
 	for _, e := range events.Items {
-		if e.Type == "problem_opened" && e.Time.After(began) && strings.HasPrefix(e.Text, string(api.ProblemVolumeStalled)) {
-			l.failf("a false alarm at %.3f: %s", e.Time.Sub(l.began).Seconds(), e.Text)
+		isAlarm := e.Type == "problem_opened" && e.Time.After(began) && strings.HasPrefix(e.Text, string(api.ProblemVolumeStalled))
+		// An event names no volume if its problem has several.
+		justified := slices.Contains(stalled, e.Volume) || e.Volume == "" && len(stalled) > 1
+		if isAlarm && !justified {
+			l.failf("a false alarm at %.3f, with long pauses of %v: %s", e.Time.Sub(l.began).Seconds(), stalled, e.Text)
 		}
+	}
+	if len(stalled) > 0 {
+		l.counts["stalls by a slow drive or an outage"]++
+		return
 	}
 	l.counts["check: a site that serves has no stall"]++
 }
