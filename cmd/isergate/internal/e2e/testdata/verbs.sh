@@ -140,7 +140,7 @@ step_no_invalidate() {
 
 # With one thread the provider would not spin. The tests that are left out need the stand-in adapter.
 suite() {
-	GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v -test.skip '^Test(StandInAdapter|Target)$' "$@" | grep -v '^==='
+	GOMAXPROCS=2 ISERGATE_RDMA_ADDRESS=${portal%:*} verbs.test -test.v -test.skip '^Test(StandInAdapter|Target|PostsAndPollsBypassTheScheduler)$' "$@" | grep -v '^==='
 }
 step_suite() {
 	suite
