@@ -9,6 +9,7 @@ import (
 	"github.com/isergate/isergate/gateway"
 	"github.com/isergate/isergate/internal/manual"
 	"github.com/isergate/isergate/internal/testtier"
+	"github.com/isergate/isergate/iser/lab"
 )
 
 // TestDist installs isergate in the ways that the manual describes. ISERGATE_DIST names the output
@@ -106,6 +107,15 @@ func TestDist(t *testing.T) {
 		mentions(t, must(t, "rpm", "-qp", "--recommends", rpm), "ca-certificates", "rdma-core", "librdmacm")
 		if needed := must(t, "readelf", "-d", program); strings.Contains(needed, "libibverbs") || strings.Contains(needed, "librdmacm") {
 			t.Errorf("the program does not start without rdma-core:\n%s", needed)
+		}
+	})
+	t.Run("iser", func(t *testing.T) {
+		dir, g := t.TempDir(), rdmaCoreGuest(t, lab.Options{})
+		must(t, "dpkg-deb", "-x", deb, dir)
+		g.Upload(filepath.Join(dir, "usr/bin/isergate"), "/usr/bin/isergate")
+		t.Log(g.Run("chmod +x /usr/bin/isergate && isergate version"))
+		for _, step := range []string{"start", "sizes 128", "logout", "stop"} {
+			t.Log(runVerbs(t, g, "rxe", "step_"+step))
 		}
 	})
 	t.Run("tarball", func(t *testing.T) {

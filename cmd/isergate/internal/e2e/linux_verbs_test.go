@@ -25,10 +25,14 @@ var verbsClusterSteps string
 func verbsGuest(t testing.TB) *labtest.Guest { return verbsGuestWith(t, lab.Options{}) }
 
 func verbsGuestWith(t testing.TB, o lab.Options) *labtest.Guest {
-	o.MemoryMiB, o.Packages = 3072, []string{"ibverbs-providers"}
-	g := bootGuest(t, o)
+	g := rdmaCoreGuest(t, o)
 	installVerbs(t, g, "isergate", "cmd/isergate", "build")
 	return g
+}
+
+func rdmaCoreGuest(t testing.TB, o lab.Options) *labtest.Guest {
+	o.MemoryMiB, o.Packages = 3072, []string{"ibverbs-providers"}
+	return bootGuest(t, o)
 }
 
 func installVerbs(t testing.TB, g *labtest.Guest, name, pkg string, command ...string) {
