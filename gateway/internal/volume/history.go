@@ -31,12 +31,17 @@ type traffic struct{ count, bytes, nanoseconds atomic.Int64 }
 func (v *Volume) done(o op, bytes int64, began time.Time, err error) {
 	took := time.Since(began)
 	v.stats.Load().done(o, bytes, took, err)
-	if err == nil && o <= opWrite {
+	if err == nil && o != opFlush && o != opForward {
 		t := &v.traffic[o]
 		t.count.Add(1)
 		t.bytes.Add(bytes)
 		t.nanoseconds.Add(int64(took))
 	}
+}
+
+// HostChanges counts the writes and discards of hosts that this node has executed.
+func (v *Volume) HostChanges() int64 {
+	return v.traffic[opWrite].count.Load() + v.traffic[opWriteSame].count.Load() + v.traffic[opDeallocate].count.Load()
 }
 
 // scheduleSamples does not use a tick, whose runs would drift away from the steps.

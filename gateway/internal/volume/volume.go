@@ -31,7 +31,7 @@ type Volume struct {
 	entry     atomic.Pointer[catalog.Volume]
 	engine    atomic.Pointer[cache.Volume]
 	stats     atomic.Pointer[volumeStats]
-	traffic   [opWrite + 1]traffic
+	traffic   [ops]traffic
 	history   history
 	recent    diagnosis.Window
 	observed  cacheUse  // only ObserveOwned uses it

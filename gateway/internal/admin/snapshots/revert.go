@@ -36,7 +36,7 @@ func (a *Service) RevertVolume(ctx context.Context, name string, r api.RevertVol
 		// The revert checks again. This check spares a running host the pause.
 		loggedIn, err := a.checkIdle(ctx, v, r)
 		if err = cmp.Or(rules.Allow(v.Entry(), rules.RevertContent), err); err == nil && loggedIn {
-			err = checkQuiet(ctx, v.Name(), engine)
+			err = checkQuiet(ctx, v, engine)
 		}
 		if err != nil {
 			return api.Reverted{}, err

@@ -15,6 +15,7 @@ import (
 	"github.com/isergate/isergate/gateway/internal/fleet"
 	"github.com/isergate/isergate/gateway/internal/rules"
 	"github.com/isergate/isergate/gateway/internal/volume"
+	"github.com/isergate/isergate/objectstore/backoff"
 )
 
 // This file keeps a revert from the hosts that use the volume, and their old caches from its new content.
@@ -102,22 +103,22 @@ func (a *Service) fenceEverywhere(ctx context.Context, v *volume.Volume, ignoreO
 	return nil
 }
 
-// checkQuiet waits until the volume's last write is quietFor old, and refuses it if another comes first.
-func checkQuiet(ctx context.Context, name string, engine *cache.Volume) error {
-	last := engine.Status().Watermarks.Acked
-	quiet := time.After(min(quietFor, quietFor-time.Since(last.Time)))
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-quiet:
-			return nil
-		case <-time.After(quietFor / 100):
+// checkQuiet waits until the volume's last record is quietFor old, and refuses it if a host writes first.
+// It does not watch the LSN, which snapshots, history and collection advance too.
+func checkQuiet(ctx context.Context, v *volume.Volume, engine *cache.Volume) error {
+	changes, before := v.HostChanges(), engine.Status()
+	for end := time.Now().Add(min(quietFor, quietFor-time.Since(before.Watermarks.Acked.Time))); time.Now().Before(end); {
+		if err := backoff.Sleep(ctx, quietFor/100); err != nil {
+			return err
 		}
-		if engine.Status().Watermarks.Acked.LSN != last.LSN {
-			return rules.Conflict("volume %s is still being written: shut its guest down, unmount it, or detach it from its hosts until after the revert", name).Because(api.ReasonVolumeInUse)
+		if v.HostChanges() != changes {
+			return rules.Conflict("volume %s is still being written: shut its guest down, unmount it, or detach it from its hosts until after the revert", v.Name()).Because(api.ReasonVolumeInUse)
+		}
+		if engine.Status().Epoch != before.Epoch { // another owner may have taken writes
+			return cache.ErrStandby
 		}
 	}
+	return nil
 }
 
 // checkIdle refuses a volume while a host is logged in to one of its targets, on any node. A mounted

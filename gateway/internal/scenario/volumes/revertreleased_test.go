@@ -1,6 +1,8 @@
 package volumes
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -46,19 +48,46 @@ func TestReleasedRevertRefusesOldDevices(t *testing.T) {
 	}
 }
 
+// revertBeside runs a released revert, and calls meanwhile while that watches for writes.
+func revertBeside(site *WorldSite, meanwhile func() error) error {
+	t := site.W.T
+	var other sync.WaitGroup
+	defer other.Wait()
+	other.Go(func() {
+		time.Sleep(5 * time.Second)
+		if err := meanwhile(); err != nil {
+			t.Error(err)
+		}
+	})
+	return ErrorOf(site.Client().RevertVolume(t.Context(), "v", releasedRevert))
+}
+
 func TestReleasedRevertSparesAGuestThatWrites(t *testing.T) {
 	RunWorld(t, 1, func(w *SimWorld) {
 		t := w.T
 		site, v, _ := hostWithSnapshot(w, SiteOptions{Nodes: 3})
-		var guest sync.WaitGroup
-		guest.Go(func() {
-			time.Sleep(9 * time.Second)
-			if err := v.Write(0, make([]byte, 4096), true); err != nil {
-				t.Error(err)
+		const writeSame, unmapBit = 0x93, 0x08
+		discard := v.Cdb16(writeSame, 0, 8192)
+		discard[1] = unmapBit
+		write := func() error { return v.Write(0, make([]byte, 4096), true) }
+		for _, change := range []func() error{
+			func() error { time.Sleep(4 * time.Second); return write() },
+			func() error { return v.Command(v.Cdb16(writeSame, 0, 8192), bytes.Repeat([]byte{'s'}, 512), nil) },
+			func() error { return v.Command(discard, make([]byte, 512), nil) },
+		} {
+			MustFailBecause(t, revertBeside(site, change), api.ReasonVolumeInUse, "still being written")
+		}
+
+		// The write goes to another owner, where the first cannot count it.
+		err := revertBeside(site, func() error {
+			move := func(n *SimNode) error {
+				return site.Client().MoveVolume(t.Context(), "v", api.MoveVolume{Node: n.Name})
 			}
+			return errors.Join(move(site.Nodes[1]), write(), move(site.Nodes[0]))
 		})
-		MustFailBecause(t, ErrorOf(site.Client().RevertVolume(t.Context(), "v", releasedRevert)), api.ReasonVolumeInUse, "still being written")
-		guest.Wait()
+		if api.CodeOf(err) != api.CodeUnavailable {
+			t.Errorf("a revert across two moves: %v", err)
+		}
 		v.MustFill('c')
 
 		time.Sleep(time.Minute)
@@ -68,6 +97,19 @@ func TestReleasedRevertSparesAGuestThatWrites(t *testing.T) {
 			t.Errorf("the revert of a long stopped guest has waited for %v", took)
 		}
 	})
+}
+
+// Schedules, history and collection add records to a volume's log while no host writes.
+func TestReleasedRevertTakesNoSnapshotForAWrite(t *testing.T) {
+	for _, nodes := range []int{1, 3} {
+		RunWorld(t, 1, func(w *SimWorld) {
+			site, v, _ := hostWithSnapshot(w, SiteOptions{Nodes: nodes})
+			NoError(w.T, revertBeside(site, func() error {
+				return ErrorOf(site.Client().CreateSnapshot(w.T.Context(), "v", api.CreateSnapshot{Name: "hourly"}))
+			}))
+			scanAgain(w.T, site.Nodes[0], v, 0).MustHoldAt(site.Nodes[0], 'a')
+		})
+	}
 }
 
 // Only a host's steps replace its old devices, so other initiators are not excused.
