@@ -84,9 +84,10 @@ func TestResumesAfterAnInterruption(t *testing.T) {
 func TestResultsBelongToTheirInputs(t *testing.T) {
 	ctx := t.Context()
 	t.Setenv("ISERGATE_BINARY", "another")
+	t.Setenv("GOGC", "400")
 	c := newCheckout(t,
 		part{name: "a", release: true, shell: "[ -e $NOTES/fixed ]"},
-		part{name: "b", release: true, lane: background, shell: `[ -z "$ISERGATE_BINARY" ]`})
+		part{name: "b", release: true, lane: background, shell: `[ -z "$ISERGATE_BINARY$GOGC" ]`})
 	first := c.commit()
 	c.want(ctx, "FAILED: exit status 1\nb .*passed.*1 of 2 parts have not passed")
 	c.shell("touch $NOTES/fixed")

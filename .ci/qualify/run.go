@@ -93,12 +93,12 @@ func (p part) commands() []string {
 // buildFlags are those of .ci/env, so that all parts share one compilation of each package.
 const buildFlags = "-trimpath -tags=netgo,osusergo -gcflags=all=-dwarf=false"
 
-// environment drops the variables that could shorten a test or give it another binary. It turns Go's
-// test cache off, so that a repeated part really runs.
+// environment drops the variables that could shorten a test, give it another binary or multiply its
+// memory. It turns Go's test cache off, so that a repeated part really runs.
 func environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		name, _, _ := strings.Cut(v, "=")
-		return strings.HasPrefix(name, "ISERGATE_") || slices.Contains([]string{"MAKEFLAGS", "OVERLAY", "ARCHES", "KUBERNETES"}, name)
+		return strings.HasPrefix(name, "ISERGATE_") || slices.Contains([]string{"MAKEFLAGS", "OVERLAY", "ARCHES", "KUBERNETES", "GOGC"}, name)
 	})
 	return append(env, "ISERGATE_REQUIRE_ALL=1", "TESTFLAGS=-count=1", "CGO_ENABLED=0", "GOFLAGS="+buildFlags)
 }
