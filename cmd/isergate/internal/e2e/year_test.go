@@ -149,6 +149,13 @@ func newSiteYear(t *testing.T, seed uint64) *siteYear {
 	y.host = newYearHost(y, "db", "logs")
 	y.host.pause("db")
 	y.run("gw1", "isergate volume wait db --level object")
+	y.await("the schedule has begun the history of db", func() error {
+		var timeline api.Timeline
+		if y.node("gw1").get(&timeline, "/v1/volumes/db/timeline"); timeline.Window.Start.IsZero() {
+			return fmt.Errorf("its window is %+v", timeline.Window)
+		}
+		return nil
+	})
 	y.firstDay, y.firstContent = time.Now(), y.host.read("db", 0, yearRegion)
 	y.setUpBackups()
 	y.checkRecovery() // a fast machine gets here before the site's first record is due
