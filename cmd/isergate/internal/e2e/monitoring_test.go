@@ -205,7 +205,7 @@ func TestPrometheusScrapesCluster(t *testing.T) {
 	p.await(work, healthy, `rate(isergate_volume_cache_hit_bytes_total[5m]) > 0`)
 
 	queries := grafanaQueries(t)
-	latency := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "volume_operation_duration") })]
+	latency := queries[slices.IndexFunc(queries, func(q string) bool { return strings.Contains(q, "isergate_command_duration") })]
 	for i, instance := range instances {
 		read := func() { must(t, "qemu-io", "-f", "raw", "-c", "read 0 4k", c.all[i].url(crashTarget, 0)) }
 		p.await(read, strings.Replace(latency, "job=", fmt.Sprintf("instance=%q,job=", instance), 1))
