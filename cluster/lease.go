@@ -149,7 +149,8 @@ func (m *Member) renewLease() error {
 	if _, led := m.leader(); !led && max(length, m.Lease().Length) > m.opt.Lease {
 		return ErrUnavailable // a slow election would use up the lease, which counts from now
 	}
-	ctx, cancel := m.WithCommitTimeout(m.life, m.opt.Lease)
+	// On a busy log a renewal can take longer than a commit, and giving it up would forfeit its lease.
+	ctx, cancel := m.withPacedTimeout(m.life, m.opt.Lease, leaseSyncs)
 	defer cancel()
 	s, id, l := m.State(), m.identity(), Lease{From: time.Now(), Length: length}
 	// The leader counts only the newest renewal, and this node may never hear that it was decided.

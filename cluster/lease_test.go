@@ -46,6 +46,40 @@ func TestLeaseShrinksWithThePace(t *testing.T) {
 	})
 }
 
+// Another entry overtakes a follower's renewal, which therefore waits for two slow appends.
+func TestLateRenewalStillGivesItsLease(t *testing.T) {
+	inSimulatedTime(t, func(t *testing.T) {
+		f, n, endStall := withLongLease(t)
+		defer endStall()
+		m, leader := n.member, f.leader(f.nodes...)
+		for _, x := range f.nodes {
+			f.until("the longest lease", func() bool { return x.member.Lease().Length == Pace(2*time.Second).Lease(0) })
+		}
+		held := m.Lease()
+		f.until("a regular round of renewals", func() bool { return m.Lease() != held })
+		time.Sleep(time.Second)
+
+		commit, asked := m.Pace().Commit(0), time.Now()
+		f.slowDown(commit*9/16, n)
+		m.renewSoon()
+		time.Sleep(heartbeat / 64) // the leader is waiting for the other nodes' renewals
+		f.must(leader.set("overtakes", "yes"))
+		time.Sleep(commit * 3 / 4)
+		f.slowDown(0, n)
+		time.Sleep(time.Until(asked.Add(commit + heartbeat)))
+		if m.Lease().From.Equal(asked) {
+			t.Fatal("the renewal was not late")
+		}
+
+		n.stalled.Store(int64(time.Hour)) // no further renewal is sent
+		defer n.stalled.Store(0)
+		time.Sleep(commit / 4)
+		if from := m.Lease().From; !from.Equal(asked) {
+			t.Errorf("the lease counts from %v, want that of the renewal at %v", from, asked)
+		}
+	})
+}
+
 // M6: the cluster decides a short renewal, and its holder is cut off before it hears of that.
 func TestUnansweredRenewalLeavesOneOwner(t *testing.T) {
 	inSimulatedTime(t, func(t *testing.T) {
