@@ -12,6 +12,7 @@ func TestIdleWorkersEnd(t *testing.T) {
 		w := newWorkers()
 		ended := make([]bool, 5)
 		idle := make([]*worker, len(ended))
+		finish := make(chan struct{})
 		for i := range idle {
 			k := &worker{next: make(chan job, 1)}
 			idle[i] = k
@@ -21,6 +22,7 @@ func TestIdleWorkersEnd(t *testing.T) {
 						ended[i] = true
 						return
 					}
+					<-finish
 					w.rest(k)
 				}
 			}()
@@ -41,20 +43,27 @@ func TestIdleWorkersEnd(t *testing.T) {
 				t.Fatalf("%s: ended %v, want %d", when, ended, want)
 			}
 		}
+		// need keeps n workers busy at once. One that finished early would take the next job too.
+		need := func(n int) {
+			for range n {
+				w.run(job{task: new(Task)})
+			}
+			for range n {
+				finish <- struct{}{}
+			}
+			synctest.Wait()
+		}
 		time.Sleep(workerIdle + time.Second) // of the bubble; nobody is judged before a whole interval was seen
 		expect("after one interval", 0)
 		for range 2 { // two at a time are needed, again and again
-			w.run(job{task: new(Task)})
-			w.run(job{task: new(Task)})
-			synctest.Wait()
+			need(2)
 		}
 		time.Sleep(workerIdle)
 		expect("two were needed", 3)
 		if ended[3] || ended[4] {
 			t.Errorf("the last ones to become idle ended: %v", ended)
 		}
-		w.run(job{task: new(Task)})
-		synctest.Wait()
+		need(1)
 		time.Sleep(workerIdle)
 		expect("one was needed", 4)
 		w.close()
